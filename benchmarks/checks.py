@@ -5,8 +5,6 @@ writer writes at a steady rate, first without and then with health checks. The t
 was due, so it includes waiting for earlier writes.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -5,8 +5,6 @@ machine inflate that time, so it is measured in short slices, and only the faste
 transports are measured in alternation.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

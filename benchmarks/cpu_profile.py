@@ -8,8 +8,6 @@ a virtual machine it often stops at the next system call, so parts that make sys
 they are. To install py-spy: `pip install -e '.[bench]'`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -8,8 +8,6 @@ The time is measured from the signal until the last subscriber has noticed.
     --node     kills the node that the programs are connected to. No subscriber may see a removal
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import collections

@@ -19,8 +19,6 @@ program did meanwhile. It also fails if a program does not see a change within t
     --reconnects   instead runs 100 programs with a disconnect grace of 0.25 s and breaks connections 10,000 times
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -5,8 +5,6 @@ cluster, and then while a greedy user, in a process of its own, repeats everythi
 be no election, no call of the quiet user may fail, and none of its instances may be removed. Linux only.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,8 +6,6 @@ itself, and one is killed under load. Three new ones replace them. Only calls in
 under load may fail.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -5,8 +5,6 @@ way to register. All run side by side, so the CPU time of their nodes at rest is
 leader of each cluster is killed, and the instances that were removed are counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -6,8 +6,6 @@ exits with 1 if a live instance was removed, a write waited for more than a seco
 than a second behind the deployment.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

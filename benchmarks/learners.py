@@ -6,8 +6,6 @@ and two learners: at rest, and the additional time for a change of a service tha
 if the programs don't move to the learners, or if one loses its session or misses a change.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -18,8 +18,6 @@ than the node serves. The HTTP API is called on the client port. The load `hello
 recorded ClientHello and hangs up after the node's answer, which costs its sender almost nothing.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -7,8 +7,6 @@ state grows, while a writer changes a few keys, during a snapshot, and while the
 does. The cost of a put includes its share of the next snapshot.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

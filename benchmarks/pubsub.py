@@ -5,8 +5,6 @@ time is sent, and the time until each subscriber has it is measured. Then as man
 the number of unanswered messages. Redis is left out if there is no `redis-server`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,8 +6,6 @@ the CPUs. All clusters run side by side. They are measured in short, alternating
 affect them equally.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

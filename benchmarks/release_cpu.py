@@ -4,8 +4,6 @@ Each version has three nodes, and a client that calls their leader. The versions
 machine's speed varies. The study exits with 1 if a call costs client and nodes together over 5 % more than before.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

@@ -4,8 +4,6 @@ benchmarks/README.md describes the method. `--write` refuses to begin unless the
 its tables on every system, with at least the default keys, rounds and seconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import shutil

@@ -4,8 +4,6 @@ It varies the number of nodes, keys, watchers and sessions, and the size of valu
 Clients and nodes share the machine, so with more nodes, each has less CPU time.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -6,8 +6,6 @@ alternating time slices, so that a busy machine affects both alike. The study pr
 change, minus the time of a cluster without changes. It exits with 1 if streams cost over twice as much as views.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

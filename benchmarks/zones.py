@@ -5,8 +5,6 @@ default settings and without TLS, and one caller. The systems are measured in sh
 compared with the round trips that Raft needs at least.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Keeps the server's module paths of earlier releases working: an import of an old path returns the moved module."""
 
-from __future__ import annotations
-
 from coordinator_common._moved import TABLES
 
 SERVER = {

@@ -1,7 +1,5 @@
 """The command `coordinator`: runs a node, and works on the data folders of stopped nodes."""
 
-from __future__ import annotations
-
 import errno
 import importlib
 import os

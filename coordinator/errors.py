@@ -13,8 +13,6 @@ CoordinatorError
     └── OutcomeUnknown    a write may or may not have been applied
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Callable, Mapping

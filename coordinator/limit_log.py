@@ -8,8 +8,6 @@ ten seconds, a node logs at most one line for each client, and ten for each sett
 counts the rest.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol

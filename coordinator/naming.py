@@ -1,7 +1,5 @@
 """Checks names of members, and parses addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

@@ -7,8 +7,6 @@ A node that is starting puts a reload off until it has found its cluster. A node
 A node without TLS only logs the signal. It is safe to signal all processes of a node.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import faulthandler

@@ -7,8 +7,6 @@ A constant whose name ends with `ELECTIONS` is a duration, as a multiple of the 
 (`election_timeout_ms_max`).
 """
 
-from __future__ import annotations
-
 from coordinator_common.diagnosis.troubles import SYNC_S_MAX
 
 # --- the lateness of the event loop: `work/lateness.py` -----------------------------------------------

@@ -1,7 +1,5 @@
 """Builds the JSON schema of the Helm chart's values from their defaults and from the settings of a node."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, cast
 

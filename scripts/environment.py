@@ -1,7 +1,5 @@
 """Runs the scripts of this folder in the virtual environment of the repository."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import sys

@@ -1,7 +1,5 @@
 """Writes the generated files of the Helm chart, and renders the plain manifests from it."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

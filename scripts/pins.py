@@ -1,7 +1,5 @@
 """`make pins`: pins the packages of the tests and of the image to today's versions."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -8,8 +8,6 @@ and `io_sync` has blocking versions with the same names. It needs ruff, which fo
     python scripts/unasync.py --check    writes nothing; prints the files that differ and exits with 1 if there are any
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import re

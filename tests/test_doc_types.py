@@ -1,7 +1,5 @@
 """The Python programs of the manual pass mypy, so readers can copy them into checked code."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests every code block of the documentation, as CONTRIBUTING.md describes it, and the examples."""
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The defaults in the manual's table "Expiry and timeouts", and in prose anywhere, match the code."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """Tests the helpers that provide free ports for test servers, and an address that refuses connections."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

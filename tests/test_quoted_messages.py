@@ -1,7 +1,5 @@
 """Each message that the troubleshooting pages quote exists in the source, so users who search for it find the page."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -3,8 +3,6 @@
 Each message names the file, the rule and what to do. CONTRIBUTING.md explains the rules.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

@@ -4,8 +4,6 @@ With a thousand streams of `grpc.aio` in one program, the client would be the bo
 enough of HTTP/2 (RFC 9113) to open streams and to parse what arrives on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import cast

@@ -1,7 +1,5 @@
 """The client interface that the workloads use, and its implementation for Coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

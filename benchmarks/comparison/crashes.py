@@ -6,8 +6,6 @@ The caller has a view of the library, a watch of etcd's prefix or ZooKeeper's ch
 passing instances. Consul's programs register at the agent of its leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

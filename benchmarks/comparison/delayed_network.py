@@ -4,8 +4,6 @@ Each zone is a process in its own network namespace. A thread relays and delays 
 devices, because many kernels lack netem. No packet can leave this network.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

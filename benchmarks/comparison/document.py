@@ -6,8 +6,6 @@ names the run that it comes from, so that it can be measured and written alone. 
 figures and their details, which are measured in the secure mode and begin with `BEGIN_SECURE`.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -3,8 +3,6 @@
 It prints the loopback port on which it listens, and ends when its standard input is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client for etcd, based on grpc.aio stubs. No other Python client for etcd is faster."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

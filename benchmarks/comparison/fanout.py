@@ -5,8 +5,6 @@ stream each", a minimal asyncio client opens a stream of etcd's API for each wat
 no value, so each of its watchers reads the value.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

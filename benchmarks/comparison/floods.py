@@ -3,8 +3,6 @@
 They send bytes that were encoded once, and read only as much of a reply as shows whether it was served or refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

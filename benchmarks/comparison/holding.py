@@ -4,8 +4,6 @@ Sessions have a TTL of 5 s, and all expire at the same time. The expiry lag last
 watcher sees that the session's key is deleted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import time

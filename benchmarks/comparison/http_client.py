@@ -1,7 +1,5 @@
 """A minimal client of HTTP/1.1, which takes a fraction of the CPU time of a complete one."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import re

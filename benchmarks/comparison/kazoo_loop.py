@@ -1,7 +1,5 @@
 """Measures puts by threads with kazoo, the usual ZooKeeper client for Python."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Measures a cluster's start, CPU time while idle, memory use with many keys, and the recovery of a node."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Closed-loop workloads: callers share one client, and each sends its next request when the previous is answered."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

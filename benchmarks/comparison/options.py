@@ -1,7 +1,5 @@
 """Parses the command line of a study, which is one of the programs in `benchmarks/`."""
 
-from __future__ import annotations
-
 import argparse
 import math
 from typing import Any

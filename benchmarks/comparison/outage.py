@@ -3,8 +3,6 @@
 A writer puts every 10 ms. A client that only knows one member tries the next one after 0.3 s without a response.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

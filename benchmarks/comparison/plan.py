@@ -4,8 +4,6 @@ The first group begins with a warm-up as long as a loop, at most 3 s. A short on
 run on Java.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 import tempfile

@@ -3,8 +3,6 @@
 The record distinguishes a fault of the cluster or the library from a program that sent nothing for lack of CPU time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

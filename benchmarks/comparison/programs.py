@@ -7,8 +7,6 @@ the existing instances, decode each one, and wake a task for a change. They go t
 their connection fails, or when a keep-alive has no answer within the TTL.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

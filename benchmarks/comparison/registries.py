@@ -1,7 +1,5 @@
 """Runs the systems that serve Consul's or Eureka's API. Consul and Eureka are installed as for the tests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -5,8 +5,6 @@ on disk. Eureka has one server with its default cache, and a fetch is JSON with 
 sending a put of their key until the median query has returned.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -4,8 +4,6 @@ Its arguments are an endpoint and, with TLS, the files of authority, certificate
 library and the node. Then it runs each workload that a line of its input names, and prints its CPU time in seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

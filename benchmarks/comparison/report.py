@@ -1,7 +1,5 @@
 """Formats the results as a table, with medians, ratios and targets."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The record of a benchmark run. Rounds, systems and workloads can be measured separately, and joined later."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

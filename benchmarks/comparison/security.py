@@ -10,8 +10,6 @@ etcd serves HTTP on a separate port (`--listen-client-http-urls`), as it recomme
 with TLS would pass through Go's HTTP server.
 """
 
-from __future__ import annotations
-
 import enum
 import time
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ the time until the median write takes at most three times as long as before, in 
 3 s for a response there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -4,8 +4,6 @@ A seccomp filter makes each `fsync` and `fdatasync` wait for this process, which
 seccomp_unotify(2). Other system calls are not stopped, as they would be by a tracer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

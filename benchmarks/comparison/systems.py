@@ -1,7 +1,5 @@
 """Runs the compared systems: three members each, on this machine, with their default durability."""
 
-from __future__ import annotations
-
 import asyncio
 import compileall
 import contextlib

@@ -7,8 +7,6 @@ h2load uses 4 connections. With "64 connections", each has one call at a time. W
 connection, and each call has a deadline. The echo is a call that does nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """CPU time and memory of processes, as reported by the operating system."""
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

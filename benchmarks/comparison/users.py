@@ -3,8 +3,6 @@
 Both settings alternate, so that changes of the machine affect them equally. The user has ten roles.
 """
 
-from __future__ import annotations
-
 import shutil
 from functools import partial
 

@@ -3,8 +3,6 @@
 The client calls the leader. Each watcher and each session has a connection of its own, spread over the members.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A range is a list of names and a read for each name.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

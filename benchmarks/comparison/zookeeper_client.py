@@ -4,8 +4,6 @@ It only supports what the benchmarks need. So it needs less CPU time than a comp
 the servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import time

@@ -1,7 +1,5 @@
 """The command `coordctl`, described in docs/guides/coordctl.md. It needs the optional dependencies `cli`."""
 
-from __future__ import annotations
-
 import importlib.util
 import io
 import logging

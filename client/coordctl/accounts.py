@@ -1,7 +1,5 @@
 """Commands on users, roles and authentication: login, logout, user, role, auth."""
 
-from __future__ import annotations
-
 import os
 from copy import copy
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Types of arguments: bytes, keys, text, whole numbers, percentages, NAME=VALUE pairs."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

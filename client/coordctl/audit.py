@@ -1,7 +1,5 @@
 """The command that searches the audit logs of all nodes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Makes the gRPC calls for which the client library has no method."""
 
-from __future__ import annotations
-
 from google.protobuf.message import Message
 
 from coordinator_client import Client

@@ -1,7 +1,5 @@
 """The command `cert`, which revokes certificates and lists the revoked ones."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Commands on channels: publish, subscribe, channels."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """Commands on the cluster: members and their changes, leadership, upgrades, snapshots."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import sys

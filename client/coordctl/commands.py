@@ -1,7 +1,5 @@
 """The root command group of `coordctl`."""
 
-from __future__ import annotations
-
 import importlib
 from collections import UserDict
 from typing import Any

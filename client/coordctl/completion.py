@@ -1,7 +1,5 @@
 """Completes keys, services, instances and members in the shell, with names that it fetches from the cluster."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import os

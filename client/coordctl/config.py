@@ -1,7 +1,5 @@
 """The command `config`, which manages the documents that hold the settings of programs."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

@@ -7,8 +7,6 @@ Ctrl-C ends only the wait. A change can't be confirmed if, for example, a progra
 program uses the documents, or they have changed again.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 import time

@@ -1,7 +1,5 @@
 """The commands `config history`, `config diff` and `config rollback`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from itertools import groupby, pairwise

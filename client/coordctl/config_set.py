@@ -1,7 +1,5 @@
 """The command `config set`, which changes single properties in the documents of a profile."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The help for the connection's options: `coordctl context --help` explains them, and all other help lists them."""
 
-from __future__ import annotations
-
 import textwrap
 
 import click

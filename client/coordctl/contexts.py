@@ -1,7 +1,5 @@
 """The command `context`, which stores the endpoints, certificates and user of a cluster under a name."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """The command `coordctl edit`, which opens the value of a key in a text editor."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import os

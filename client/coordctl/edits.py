@@ -4,8 +4,6 @@ A put that names no session detaches the key from its session, so the key no lon
 change the value does not expect that.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Says whether a command line of `coordctl` reads, writes or deletes, which decides what an empty --context does."""
 
-from __future__ import annotations
-
 import click
 
 from coordinator_client import Delete, Nested, Put

@@ -1,7 +1,5 @@
 """Queries several endpoints in parallel, for example to find out whether they belong to one cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from threading import Thread

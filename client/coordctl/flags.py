@@ -1,7 +1,5 @@
 """Commands on feature flags: they list, write, switch, roll out, evaluate, import and export them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

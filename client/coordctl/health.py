@@ -1,7 +1,5 @@
 """Commands on the health of the cluster: `status` and `doctor`."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 from typing import Any

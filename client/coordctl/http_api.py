@@ -3,8 +3,6 @@
 The requests use HTTP/2, as the client's calls do, so that they also pass a load balancer that is set up for gRPC.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

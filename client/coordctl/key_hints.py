@@ -5,8 +5,6 @@ records no denial, and each request asks for a single key. Only a terminal gets 
 scripts poll for keys.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Iterator

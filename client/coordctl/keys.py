@@ -1,7 +1,5 @@
 """Commands on keys: put, get, ls, del, watch, history, txn."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterable, Iterator, Sequence

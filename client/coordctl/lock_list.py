@@ -1,7 +1,5 @@
 """The command `locks`, which prints the dashboard's list of locks, semaphores and elections."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

@@ -1,7 +1,5 @@
 """The command `lock`, which runs another command while it holds a lock."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Commands on machines: list, show, drain."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

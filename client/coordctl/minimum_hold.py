@@ -9,8 +9,6 @@ A leader election or an outage restarts that TTL, so the key may still exist whe
 time has passed the time in the hold's key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Options that all commands share, and how errors are printed and mapped to exit codes."""
 
-from __future__ import annotations
-
 import logging
 import re
 import sys

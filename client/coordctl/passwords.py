@@ -1,7 +1,5 @@
 """Reads passwords from the terminal or a file, so that they appear neither on a command line nor in a message."""
 
-from __future__ import annotations
-
 import codecs
 import sys
 from typing import BinaryIO

@@ -1,7 +1,5 @@
 """The commands `quota` and `top`, which limit and show the use of resources."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import time

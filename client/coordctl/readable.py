@@ -1,7 +1,5 @@
 """Reads what the user may read, without attempts that the audit log would record as denied."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from coordctl.key_hints import TIMEOUT_S

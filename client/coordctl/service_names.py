@@ -3,8 +3,6 @@
 Keys and machine-readable fields hold a normalized form instead, called the portable name, which may be a hash.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 

@@ -1,7 +1,5 @@
 """Commands on services: register, services, drain, maintenance, deregister, dismiss, proxies."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

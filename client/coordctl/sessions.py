@@ -1,7 +1,5 @@
 """Commands on sessions: open, list, close."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 

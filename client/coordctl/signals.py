@@ -1,7 +1,5 @@
 """Helpers with which commands wait for signals and shut down when a signal arrives."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

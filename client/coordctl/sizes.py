@@ -1,7 +1,5 @@
 """The command `coordctl du`, which shows how much space the keys below a prefix take."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from heapq import nlargest

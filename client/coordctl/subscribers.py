@@ -1,7 +1,5 @@
 """The command `subscribers`, which shows who uses a service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any

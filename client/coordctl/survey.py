@@ -1,7 +1,5 @@
 """Queries all members of a cluster in parallel, for `coordctl status` and `coordctl doctor`. It needs no leader."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """The command `token`, which creates, lists and revokes tokens."""
 
-from __future__ import annotations
-
 from typing import Any, BinaryIO
 
 import click

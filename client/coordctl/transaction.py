@@ -1,7 +1,5 @@
 """Parses the JSON format of transactions that docs/reference/scripting.md describes."""
 
-from __future__ import annotations
-
 import base64
 import operator
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Schemas are not checked here, because the nodes check them on every write.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

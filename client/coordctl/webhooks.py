@@ -1,7 +1,5 @@
 """Commands on webhooks."""
 
-from __future__ import annotations
-
 import click
 
 from coordctl import arguments, output

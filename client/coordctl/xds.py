@@ -1,7 +1,5 @@
 """The command `coordctl xds bootstrap`, which prints the bootstrap file that points gRPC's xDS clients at a cluster."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import os

@@ -28,8 +28,6 @@ CoordinatorError
 └── Closed                    the object was closed before or during the call
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 __all__ = [

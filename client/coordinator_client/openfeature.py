@@ -6,8 +6,6 @@
 >>> api.get_client().get_boolean_value("new-checkout", False)
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -7,8 +7,6 @@ No entry point announces this module to `opentelemetry-instrument`. That launche
 programs that never asked for these spans would get them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect

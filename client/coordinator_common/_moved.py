@@ -3,8 +3,6 @@
 For example, importing `coordinator_client.tls` returns `coordinator_common.certificates.tls`.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Parses addresses: `host:port`, `[IPv6]:port`, and URLs such as `https://host:port`."""
 
-from __future__ import annotations
-
 import re
 
 _URL = re.compile(r"(?<![^,\s])(https?)://([^,\s/@?#]+)/?(?![^,\s])", re.IGNORECASE)

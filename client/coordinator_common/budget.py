@@ -4,8 +4,6 @@ The work is counted in steps instead of being timed, so that a limit is the same
 about a microsecond of work, or for 64 bytes of memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

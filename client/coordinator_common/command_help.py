@@ -1,7 +1,5 @@
 """Lists the commands of `coordctl` and `coordinator` by task in their help."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping
 from typing import ClassVar

@@ -4,8 +4,6 @@ The line may have a command or flag of `etcdctl`, `consul` or the other of our t
 docs/reference/counterparts.md is generated from `TABLE`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from itertools import takewhile

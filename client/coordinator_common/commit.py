@@ -3,8 +3,6 @@
 `hatch_build.py` runs this file outside its package, so the file imports only the standard library.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

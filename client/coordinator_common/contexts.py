@@ -3,8 +3,6 @@
 `find_target` uses the contexts and the environment to decide which cluster `coordctl` and `connect()` connect to.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

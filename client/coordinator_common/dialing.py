@@ -7,8 +7,6 @@ The client library allows one second for each step of connecting at first. It do
 have failed, up to the call's timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

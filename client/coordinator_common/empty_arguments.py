@@ -4,8 +4,6 @@ If an empty argument stands for the current folder or a stored context, a comman
 that writes warns. A command that only reads accepts it. tests/unit/cli/test_empty_arguments.py has all arguments.
 """
 
-from __future__ import annotations
-
 import enum
 import os
 from collections.abc import Callable, Mapping

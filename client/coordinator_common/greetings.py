@@ -1,7 +1,5 @@
 """First messages that reveal which protocol a server speaks, for explaining failed connections."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

@@ -5,8 +5,6 @@ for a purpose. Only permissions for one key or for a prefix can be parts of a pu
 if a name is invalid.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The metadata that marks a session which exists only to give keys a TTL."""
 
-from __future__ import annotations
-
 MARK = ("purpose", "the TTL of a key")
 """The name and value of the metadata entry. The leader ends a session with this entry once it owns no key.
 

@@ -5,8 +5,6 @@ anything, because they have to keep working when the process can't open a file. 
 merely explains an error, and that the client can do without.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

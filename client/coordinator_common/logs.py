@@ -1,7 +1,5 @@
 """The logger of the client library."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import sys

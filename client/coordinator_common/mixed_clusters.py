@@ -1,7 +1,5 @@
 """Tells whether endpoints that were given together belong to different clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 

@@ -18,8 +18,6 @@ the name without the dot.
 silent name server, which count against the call's timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import itertools

@@ -1,7 +1,5 @@
 """Lets exceptions be pickled and copied, as pools of processes and task queues do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

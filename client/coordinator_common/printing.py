@@ -4,8 +4,6 @@ Each key has exactly one printed spelling, which shells and `coordctl` can read 
 such as `$'/a\xff'` if it contains anything that can't be printed.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

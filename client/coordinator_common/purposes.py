@@ -4,8 +4,6 @@
 call is denied, the error names the purpose that would allow the call.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass

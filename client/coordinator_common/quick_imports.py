@@ -1,7 +1,5 @@
 """Faster imports for programs that start often."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterable, Iterator

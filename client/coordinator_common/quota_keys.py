@@ -1,7 +1,5 @@
 """Quotas, and the keys that store them. Like other keys, these are replicated, are backed up and have authors."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -4,8 +4,6 @@ Consul's API, a cancelled watch and a refused pipeline pass on only the message 
 So the beginnings of the messages below are part of the protocol, and a node must not reword them.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 

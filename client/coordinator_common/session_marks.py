@@ -3,8 +3,6 @@
 Stored sessions and the clients of earlier releases carry the same values, so they must not change.
 """
 
-from __future__ import annotations
-
 NUMBERED_WRITES = {"purpose": "numbered writes"}
 """The metadata of the session under which a client numbers its writes."""
 

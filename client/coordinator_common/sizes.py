@@ -1,7 +1,5 @@
 """Formats sizes in messages for people. Programs get exact numbers, in JSON and in the details of errors."""
 
-from __future__ import annotations
-
 _UNITS = ("KiB", "MiB", "GiB", "TiB")
 
 

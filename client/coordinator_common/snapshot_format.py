@@ -4,8 +4,6 @@ The server's `consensus/snapshots.py` describes the file, and `state/snapshot.py
 records and send them to each other, so changing a record requires a new version of the state's format.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import struct

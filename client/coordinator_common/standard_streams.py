@@ -1,7 +1,5 @@
 """Helpers for a program whose standard input, output or error is closed, no longer wanted, or read by no person."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The status codes of gRPC, for server and client. Unlike `grpc.StatusCode`, they need no import of grpcio."""
 
-from __future__ import annotations
-
 import enum
 
 

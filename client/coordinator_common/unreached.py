@@ -3,8 +3,6 @@
 The library's own transport knows the reason from its socket. grpcio reports it only as a text, which is read here.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The error message is a sentence that starts with the name of the argument.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

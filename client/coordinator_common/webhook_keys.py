@@ -1,7 +1,5 @@
 """The keys that define webhooks. The nodes read them, and `coordctl edit` checks them."""
 
-from __future__ import annotations
-
 import base64
 from typing import Annotated
 

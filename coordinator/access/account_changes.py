@@ -1,7 +1,5 @@
 """Changes users and roles, for both the native API and the HTTP API. All functions raise RequestError."""
 
-from __future__ import annotations
-
 from coordinator.access.logins import Logins
 from coordinator.errors import invalid, too_many_bytes
 from coordinator.node.interface import Node

@@ -1,7 +1,5 @@
 """Long-lived tokens, for programs that can't log in, such as Consul's clients. The cluster stores only their hashes."""
 
-from __future__ import annotations
-
 import re
 import uuid
 

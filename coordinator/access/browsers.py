@@ -11,8 +11,6 @@ rules stop foreign pages:
   that can't belong to an attacker.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import ipaddress

@@ -3,8 +3,6 @@
 The events never contain passwords, password hashes or other secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from coordinator.audit.entries import CHANGE, DENIED, Event, short, short_key

@@ -5,8 +5,6 @@ right to read that key. Subscribing to a pattern needs the right to read the who
 begin. So roles need no separate kind of permission for channels. The keys don't have to exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tracks a connection's watches and subscriptions, so that they can be ended when its user changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from weakref import WeakKeyDictionary

@@ -3,8 +3,6 @@
 The services are built on the user's `UserNode`, so they can't see more than the user may.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from coordinator.access.connection_watches import ConnectionWatches

@@ -3,8 +3,6 @@
 Details that the user may not know are removed, and the quotas that the user may see are added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from heapq import nlargest
 

@@ -1,7 +1,5 @@
 """Explains to operators why a user may access keys, or why not."""
 
-from __future__ import annotations
-
 from coordinator.state.accounts import ROOT, Accounts, Need, Rights
 from coordinator.state.commands import Selector
 from coordinator.state.model import Access, Permission

@@ -11,8 +11,6 @@ All other puts store their value as it is, so that mirrors and imports of keys c
 puts through the API of etcd or Consul, which the commands for flags don't use.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import islice

@@ -1,7 +1,5 @@
 """Identifies the user who makes a call, by the call's token or by the connection's client certificate."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Mapping

@@ -6,8 +6,6 @@ already known to be right. But no attempt is examined before its turn. Otherwise
 from wrong ones faster than the rate allows.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections import Counter

@@ -1,7 +1,5 @@
 """Checks logins and hashes passwords. Hashing (argon2) runs on a thread, only at login or when a password is set."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -5,8 +5,6 @@ write or delete that key. So the record is signed, and members merge each versio
 what is missing. A record is deleted once a new password or secret, or the user's deletion, has ended its logins anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Callable, Container

@@ -6,8 +6,6 @@ that exists both before and after the replacement is never missing in between. A
 after it is never granted in between.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.access.account_changes import change_accounts

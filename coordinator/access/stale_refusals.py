@@ -5,8 +5,6 @@ be wrong. Clients give up after a refusal, but try another member after `NotCurr
 state can't be answered by another member, so for such a request the APIs send the original refusal.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator.errors import RequestError, Status

@@ -4,8 +4,6 @@ A token consists of a signature and `Claims`, in base64. The epoch is a number
 that is stored with the user (`model.User`). Setting a new password raises it, and so invalidates all earlier tokens.
 """
 
-from __future__ import annotations
-
 import base64
 import enum
 import hashlib

@@ -1,7 +1,5 @@
 """The service catalog as one user sees it: only the services whose keys the user may read."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Dispatches each gRPC call to the service objects of its user, which are built on that user's `UserNode`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext

@@ -4,8 +4,6 @@ A call's credentials are checked when it begins. But a stream can last for days,
 change of the accounts, after a logout, and when the token expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import contextmanager

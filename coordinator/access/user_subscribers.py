@@ -7,8 +7,6 @@ names and addresses of other users needs the role root. The list of subscribers 
 from the same rows, after this filtering.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cache
 from heapq import merge

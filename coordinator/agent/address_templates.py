@@ -3,8 +3,6 @@
 A template is a pipeline of functions from the go-sockaddr library. Go's variables and loops are not supported.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from ipaddress import ip_network

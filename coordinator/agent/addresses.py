@@ -1,7 +1,5 @@
 """Derives from Consul's settings the addresses that an agent binds, advertises and connects to."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 

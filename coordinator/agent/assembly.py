@@ -1,7 +1,5 @@
 """Builds an agent from its configuration."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

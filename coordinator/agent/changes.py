@@ -1,7 +1,5 @@
 """The agent's endpoints `agent/…` that change the services and checks of its host."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs the health checks of the agent's host, and holds their latest results."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

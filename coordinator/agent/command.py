@@ -1,7 +1,5 @@
 """The command `coordinator agent`. Consul's options are also accepted with a single dash, as Consul spells them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The configuration of an agent, from Consul's files and options."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator, Sequence

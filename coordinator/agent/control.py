@@ -1,7 +1,5 @@
 """The endpoints `agent/…` that control the agent itself."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Answers the host's DNS queries from a cluster node, a recursor (an upstream DNS server), or a cache."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

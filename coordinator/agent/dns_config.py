@@ -1,7 +1,5 @@
 """Consul's setting `dns_config`, and the parameters that the agent derives from it for each DNS query to a node."""
 
-from __future__ import annotations
-
 import math
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Decides which of the cluster's user events (Consul's `event/fire`) are passed to the agent's watches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

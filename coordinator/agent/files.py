@@ -1,7 +1,5 @@
 """Finds and parses Consul's configuration files."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator, Sequence

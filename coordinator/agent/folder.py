@@ -1,7 +1,5 @@
 """Reads and writes the files in the agent's data folder."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import uuid

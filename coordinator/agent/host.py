@@ -4,8 +4,6 @@ Each change is applied to the registry (the agent's local list of services and c
 folder and the cluster's catalog.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hmac

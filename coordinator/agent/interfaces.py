@@ -1,7 +1,5 @@
 """The addresses of this host's network interfaces, as Linux reports them."""
 
-from __future__ import annotations
-
 import fcntl
 import socket
 import struct

@@ -3,8 +3,6 @@
 The manual's reference for the agent is generated from these lists.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 HONOURED, REFUSED, HARMLESS = "honoured", "refused", "harmless"

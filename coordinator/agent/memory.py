@@ -1,7 +1,5 @@
 """Remembers the cluster's latest answers, so that the agent can serve them during an outage."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict

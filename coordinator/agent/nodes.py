@@ -3,8 +3,6 @@
 DESIGN.md explains when a failure concerns one request, and when it concerns all.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import ssl

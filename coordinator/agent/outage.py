@@ -1,7 +1,5 @@
 """Decides what the agent may serve while the cluster is unreachable: Consul's `down_policy`, and age limits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

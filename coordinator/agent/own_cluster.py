@@ -1,7 +1,5 @@
 """Makes the agent use a single cluster, even if the nodes in its configuration belong to different clusters."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Resolves the host names of service instances through the agent's recursors (upstream DNS servers)."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The agent's local list of its host's services and checks, from configuration files and from API calls."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Self
 

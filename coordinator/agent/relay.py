@@ -1,7 +1,5 @@
 """Forwards to the cluster all requests that are not about the agent's own host."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from urllib.parse import quote, unquote_plus

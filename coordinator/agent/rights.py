@@ -1,7 +1,5 @@
 """Decides what the callers of an agent may do with its services, by asking the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Runs the commands of script checks and of watches."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

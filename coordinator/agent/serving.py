@@ -1,7 +1,5 @@
 """Connects the parts of an agent, and runs them until it is stopped."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """Sends the host's keep-alives to the cluster, and updates the catalog to match the agent's registry."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

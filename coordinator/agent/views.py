@@ -1,7 +1,5 @@
 """The endpoints `agent/…` that show the host, its services and its checks. They work without the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

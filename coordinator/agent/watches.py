@@ -1,7 +1,5 @@
 """Consul's watches: blocking queries whose results go to a command or a URL."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

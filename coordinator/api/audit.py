@@ -1,7 +1,5 @@
 """The method `Audit` of the gRPC service `coordinator.v1.Auth`: searches this node's audit log."""
 
-from __future__ import annotations
-
 from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.audit.entries import Entry

@@ -1,7 +1,5 @@
 """The service `coordinator.v1.Auth`: login, users, roles and their permissions."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice

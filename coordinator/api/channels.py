@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.Channel`: publishing to pub/sub channels, and subscribing to them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

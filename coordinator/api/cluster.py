@@ -1,7 +1,5 @@
 """The service `coordinator.v1.Cluster`: status, members and snapshots. membership.py changes the membership."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Validates requests of the native API, and converts them to commands and queries of the state machine."""
 
-from __future__ import annotations
-
 from coordinator.errors import RequestError, invalid, too_large
 from coordinator.net.rpc import Message
 from coordinator.node.serving.requests import (

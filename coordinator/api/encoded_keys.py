@@ -1,7 +1,5 @@
 """Caches the protobuf encoding of key-value pairs, so that repeated range reads don't encode them again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.KV`: reads, writes, transactions, compaction and the history of keys."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

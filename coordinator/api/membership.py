@@ -1,7 +1,5 @@
 """The methods of `coordinator.v1.Cluster` that change members, transfer leadership, and finalize upgrades."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 

@@ -1,7 +1,5 @@
 """The service `coordinator.v1.Pipeline`: many calls on one stream, each with the same effect as a separate call."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence

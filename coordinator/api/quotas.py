@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.Quotas`: shows and sets quotas, and reports usage."""
 
-from __future__ import annotations
-
 from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.net.rpc import Call, Service, Unary, deadline_of

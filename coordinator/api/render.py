@@ -1,7 +1,5 @@
 """Converts results and records of the state machine to messages of the native API."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Builds the list of all gRPC services of the native API."""
 
-from __future__ import annotations
-
 from coordinator.access.control import AccessControl
 from coordinator.access.user_node import UserNode
 from coordinator.api.auth import AuthService

@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.Session`: opens, renews and closes sessions, the counterpart of etcd's leases."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Collection, Sequence

@@ -1,7 +1,5 @@
 """Adds up the sizes of keys by prefix, for `KV.Sizes`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from coordinator.node.interface import Node

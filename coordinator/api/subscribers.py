@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.Subscribers`: reports which programs subscribe to which services."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The service `coordinator.v1.Watch`: one stream carries many watches."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from typing import Any, NamedTuple

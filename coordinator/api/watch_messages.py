@@ -1,7 +1,5 @@
 """Packs the events of all watches on one stream into few messages, and encodes each event only once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from coordinator.api import render

@@ -1,7 +1,5 @@
 """The entries of the audit log: one line of JSON each. Names and keys from clients are cut to a limited length."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ All methods may block, so the node calls them on a dedicated thread. Each write 
 if an operator moves or deletes it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -6,8 +6,6 @@ once, and its repeats are only counted. If a period has too many different event
 further events are also only counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -10,8 +10,6 @@ fields, and may have a *state* key with its status. A service may also publish *
 callers use in place of its instances.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager

@@ -4,8 +4,6 @@ These clients write the zone, version, weight and use of HTTPS into the metadata
 entries are named as in Spring Cloud. docs/reference/keys.md has a table that shows how each API represents each field.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Validates the health checks that a registration declares, and converts them to their stored form."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

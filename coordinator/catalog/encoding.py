@@ -4,8 +4,6 @@ An instance has a *definition* key with its address and other fields, and a *sta
 service names and ids in their *portable* form, a normalised spelling such as `my-app` for the service `My_App`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Derives the state of an instance from its state key and the results of its health checks (docs/reference/keys.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

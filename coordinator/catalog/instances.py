@@ -13,8 +13,6 @@ Consul's. The *portable* form of a service name or an id is its normalised spell
 service `My_App`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Callable, Mapping

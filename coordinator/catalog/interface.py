@@ -3,8 +3,6 @@
 The object behind the interface is either the whole catalog, or a view of it that is filtered by a user's rights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import Protocol

@@ -12,8 +12,6 @@ deleting a user, does not change the effect of anything that is stored. Without 
 rights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import chain, pairwise
 

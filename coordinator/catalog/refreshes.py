@@ -4,8 +4,6 @@ During a refresh, Spring's Eureka client cancels its registration and reports DO
 The leader therefore records such a refresh before it sends the request, so that every node knows of it.
 """
 
-from __future__ import annotations
-
 from typing import Self
 
 import msgspec

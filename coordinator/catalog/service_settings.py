@@ -1,7 +1,5 @@
 """Parses the settings of a service, by the rules of docs/reference/keys.md. Parsing never raises an exception."""
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.catalog.instances import PASSING, Instance, parse_fields

@@ -4,8 +4,6 @@ These checks add to OpenSSL's own. OpenSSL is not configured to check revocation
 checks no certificates at all when a TLS session is resumed.
 """
 
-from __future__ import annotations
-
 import _ssl
 import contextlib
 import copy

@@ -1,7 +1,5 @@
 """Reads a node's certificate, private key and CA certificates into memory."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Creates the TLS contexts of a node, for clients and for other members, and explains their errors."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Reloads a node's TLS files when they change, and logs warnings if they are faulty or about to expire."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """Diagnoses common mistakes in PEM files, which OpenSSL ignores or reports with one generic error."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from pathlib import Path

@@ -5,8 +5,6 @@ Other certificates don't, so a client can't pretend to be a member, whatever its
 hosts in each other's certificates: an address may change, or belong to another member later.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import Any

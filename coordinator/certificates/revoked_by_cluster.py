@@ -1,7 +1,5 @@
 """One node's view of the certificates that the cluster has revoked, and the file in which the node stores it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Alias checks: health checks that copy the health of another service instance, or of a Consul node (a machine)."""
 
-from __future__ import annotations
-
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.health import ALIAS, worst
 from coordinator.catalog.instances import NODES, Instance

@@ -1,7 +1,5 @@
 """Finds the address at which the target of a check answers. Also decides which addresses are allowed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Health checks over gRPC, by its health checking protocol (grpc.health.v1)."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

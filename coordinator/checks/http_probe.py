@@ -6,8 +6,6 @@ most `DRAIN_S_MAX`, so that the service can finish its response. A body that is 
 the check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

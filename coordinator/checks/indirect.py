@@ -4,8 +4,6 @@ The membership protocol SWIM calls these indirect probes. They keep one broken l
 A question only names a check, so a member connects to nothing but what its own catalog and settings allow.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ catalog, so the guard only has to mark them as guarded. Clients use marked insta
 instance.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

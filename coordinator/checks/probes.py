@@ -4,8 +4,6 @@ Each probe opens a new connection. The body of a response is not decompressed, a
 take the whole timeout. That search supports no regular expressions, because one could keep a node busy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

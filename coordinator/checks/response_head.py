@@ -4,8 +4,6 @@ Without this, aiohttp would refuse responses that browsers accept, because their
 repeated or oddly named. aiohttp also has no limit on the total size of the headers.
 """
 
-from __future__ import annotations
-
 import re
 
 from aiohttp import ClientPayloadError

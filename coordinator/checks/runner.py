@@ -5,8 +5,6 @@ The checks come from the catalog. They are divided into groups called slots, and
 because the transactions that write results then fail (see `transactions.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

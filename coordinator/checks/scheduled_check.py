@@ -1,7 +1,5 @@
 """A health check that this node runs: its definition, when it is due, and its results so far."""
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Tracks when each health check of this node is due, and limits how many checks run at once and per second."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, OrderedDict, deque
 

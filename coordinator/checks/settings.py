@@ -1,7 +1,5 @@
 """The settings of the health checks that a node runs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator.settings.core import KIB

@@ -3,8 +3,6 @@
 Both nodes and agents use this module.
 """
 
-from __future__ import annotations
-
 import math
 
 PROBE_INTERVAL_S = 1.0

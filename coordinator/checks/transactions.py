@@ -5,8 +5,6 @@ must be unchanged, so a node that has lost the slot writes nothing. And the inst
 nothing is written about an instance that was deleted or replaced.
 """
 
-from __future__ import annotations
-
 from coordinator.catalog.encoding import encode_state
 from coordinator.catalog.instances import CHECKS, DEFINITIONS, ROOT, STATES, Instance, InstanceState
 from coordinator.serving.slots import slot_key

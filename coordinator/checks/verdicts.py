@@ -3,8 +3,6 @@
 A result consists of a status and a note, which is a text that explains the status.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Self

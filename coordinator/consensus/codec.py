@@ -5,8 +5,6 @@ payload is a tagged array in MessagePack. Decoding is typed and strict: unknown 
 numbers out of range are errors.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable

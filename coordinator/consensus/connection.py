@@ -3,8 +3,6 @@
 A frame is one encoded message, preceded by its length and checksum.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -3,8 +3,6 @@
 `LocalDisk` is the real implementation. Tests use others, which simulate power loss or slow syncs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -4,8 +4,6 @@ Encryption is a filter between a connection and its socket, so that limits, mess
 and without TLS. Limits and timeouts apply from the first byte of the handshake.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass

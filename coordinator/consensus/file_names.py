@@ -4,8 +4,6 @@ Operators keep other files there, such as a backup named `snapshot-20270104`. So
 patterns, never a prefix. They cover the names of all releases, and a new kind of file must be added here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

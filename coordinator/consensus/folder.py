@@ -4,8 +4,6 @@ The journal is the Raft log on disk, together with the term and the vote. The ow
 `identity.json` names.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import logging

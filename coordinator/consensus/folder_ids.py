@@ -7,8 +7,6 @@ random id, and each member stores the folder id that it has seen for each other 
 their own, because earlier releases refuse an `identity.json` with unknown fields.
 """
 
-from __future__ import annotations
-
 import secrets
 
 import msgspec

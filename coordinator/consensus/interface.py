@@ -5,8 +5,6 @@ sessions. The application is the state machine that applies the entries. A membe
 Everything here is called on the server's event loop, and is not thread-safe unless stated.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass

@@ -23,8 +23,6 @@ The journal itself never blocks, except for `sync` and recovery. `start_sync` re
 be called on another thread; then `finish_sync` completes it.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Callable, Iterator, Sequence

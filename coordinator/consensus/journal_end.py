@@ -16,8 +16,6 @@ numbers than the record. And when an earlier release replaces the content of a d
 the prefix `journal.`, including the record.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import NamedTuple

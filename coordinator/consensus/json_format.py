@@ -1,7 +1,5 @@
 """Distinguishes a JSON file that a later release has written from a damaged file."""
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.errors import NewerFormat

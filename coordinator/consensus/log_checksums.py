@@ -7,8 +7,6 @@ copy of its data folder. That member has forgotten its votes, so two leaders can
 are also compared by a checksum.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections import deque

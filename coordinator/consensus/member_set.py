@@ -6,8 +6,6 @@ from the snapshot and the log alone. Truncating a change from the log restores t
 contains the member set as of its own index.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.consensus.codec import Id

@@ -5,8 +5,6 @@ message. So a notice travels in a `Payload`, disguised as an extra field of a `n
 answers no request. Releases that know a notice ignore further fields at its end.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import msgspec

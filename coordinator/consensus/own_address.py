@@ -7,8 +7,6 @@ a forwarded port, as behind NAT. Therefore the member probes the stored address:
 a random mark, and checks whether that mark arrives at its own listener.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

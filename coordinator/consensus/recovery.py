@@ -4,8 +4,6 @@ The journal is the Raft log on disk, together with the term and the vote. It is 
 frame is torn if a crash interrupted its write.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 

@@ -14,8 +14,6 @@ machine (the kinds REGULAR_2 to REGULAR_5 in `journal.py`). A release that doesn
 file's format either, and refuses the file.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The settings of one member's consensus engine."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

@@ -13,8 +13,6 @@ release reads the file. Each frame is optional, and has a magic number of its ow
 2. The compressed supplement: data of the application that is not part of the replicated state (`Capture.supplement`).
 """
 
-from __future__ import annotations
-
 import io
 import struct
 from collections.abc import Container, Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@ an active plan. Without one, any staged files are leftovers and are removed. Wit
 matter how often it has been interrupted. So the folder has either all of its old content or all of its new content.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.consensus.disk import Disk

@@ -10,8 +10,6 @@ are never mixed. Each side regularly sends a `Ping` if it has nothing else to se
 arrives for too long is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

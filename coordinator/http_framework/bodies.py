@@ -3,8 +3,6 @@
 Joining or writing 100 MB at once would block the node's event loop for 150 ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from itertools import chain
 

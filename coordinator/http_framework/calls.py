@@ -1,7 +1,5 @@
 """The request object that HTTP endpoints receive, through which they reach the node with the caller's rights."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Helpers and types of fields for the endpoints of the service catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated
 

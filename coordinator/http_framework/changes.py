@@ -1,7 +1,5 @@
 """The JSON form of changes of keys, which watches and webhooks send."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

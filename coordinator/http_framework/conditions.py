@@ -3,8 +3,6 @@
 For resources other than keys, the entity tag is in the field `etag` of the reply that describes the resource.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ The handler is a function whose annotations say what it takes:
 `query` has a field for each parameter, in the path or after `?`; `body` is a JSON document, or raw bytes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field

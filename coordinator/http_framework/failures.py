@@ -1,7 +1,5 @@
 """Turns errors into the HTTP API's error responses."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Dispatches the HTTP API: finds each request's endpoint and user, and turns results and errors into responses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Writes or deletes one key, if the request's `If-Match` and `If-None-Match` headers allow the change."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Long polls: requests that are answered when keys have changed, or after the time that the client allows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """Helpers for endpoints that read or write many keys in one transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

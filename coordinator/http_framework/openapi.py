@@ -1,7 +1,5 @@
 """Generates the API's OpenAPI 3.1 description (https://spec.openapis.org/oas/v3.1.1) from its endpoints' types."""
 
-from __future__ import annotations
-
 import base64
 import inspect
 import re

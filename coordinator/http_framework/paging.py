@@ -1,7 +1,5 @@
 """The parameters and page tokens of endpoints that return a list one page at a time."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Sends long responses in parts, so that they take little memory. A client that reads nothing is disconnected."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

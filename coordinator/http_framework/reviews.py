@@ -1,7 +1,5 @@
 """The reply with which a feature reports whether a value is valid, before the value is written."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Annotated

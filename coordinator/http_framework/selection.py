@@ -1,7 +1,5 @@
 """The query parameters by which several endpoints select keys, and their conversion to a range of keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Literal
 

@@ -4,8 +4,6 @@ If a client reads a watch too slowly, the events that it has missed are sent lat
 client that reads nothing for a while is disconnected.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Annotated

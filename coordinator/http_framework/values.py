@@ -1,7 +1,5 @@
 """The JSON form of keys and values. Bytes that are not UTF-8 text go into fields whose names end in `_base64`."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from typing import Annotated

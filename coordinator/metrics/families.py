@@ -1,7 +1,5 @@
 """Builds prometheus_client's metric families from a node's measurements."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import accumulate
 

@@ -4,8 +4,6 @@ An observation takes a fraction of a microsecond, so it may be made for each wri
 such as the number of keys, are not kept here.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

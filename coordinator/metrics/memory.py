@@ -3,8 +3,6 @@
 Containers and systemd's `MemoryMax=` both set their limits there.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -13,8 +13,6 @@ also sheds new connections that it can't accept fast enough:
 5. It stops when the queue is empty.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -6,8 +6,6 @@ The calls share only what is the same for all of them: the caller's identity, th
 a barrier. Each call succeeds, fails or is cancelled on its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial

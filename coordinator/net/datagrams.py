@@ -5,8 +5,6 @@ reply that does not come from the address to which they sent the request. The tr
 access to the control messages that set the source address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Sets socket options so that the kernel closes a connection when the machine at the other end is gone."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

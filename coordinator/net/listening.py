@@ -1,7 +1,5 @@
 """Opens listening sockets on every address of a host name: for `localhost`, on both 127.0.0.1 and ::1."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

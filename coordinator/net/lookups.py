@@ -1,7 +1,5 @@
 """Finds out whether this machine's resolver is slow or fails, for `coordctl doctor`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ A write can wait for minutes although its client reads all the time, because the
 more only when a third of them have left. So the kernel is asked whether they move.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -3,8 +3,6 @@
 Parts that many messages share are encoded only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from struct import Struct
 

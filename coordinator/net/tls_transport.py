@@ -5,8 +5,6 @@ arrived, so a flood of handshakes would block the loop. And it gives each connec
 buffers that grow to the size of its largest message.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

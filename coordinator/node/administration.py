@@ -5,8 +5,6 @@ because there is no leader, the member tries again until the deadline. If the re
 raises OutcomeUnknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """The interface through which the APIs and gateways use the running member: to propose, read, watch and so on."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence

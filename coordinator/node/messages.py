@@ -1,7 +1,5 @@
 """The messages between members that do not belong to consensus. A receiver must not trust their content."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

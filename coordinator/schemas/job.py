@@ -1,7 +1,5 @@
 """The job that validates a document against a schema. It runs in a worker process."""
 
-from __future__ import annotations
-
 
 def fault_of(key: bytes, document: bytes | None, schema: bytes) -> str:
     """Returns why a document violates its schema, or an empty string if it is valid. See `checks.check`."""

@@ -1,7 +1,5 @@
 """Validates the documents in a write against their schemas, and attaches proofs of that validation to the write."""
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.errors import RequestError, Status

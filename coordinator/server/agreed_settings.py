@@ -1,7 +1,5 @@
 """The settings that must be the same on all members, which `coordctl doctor` compares. None of them is secret."""
 
-from __future__ import annotations
-
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import declared, is_served
 

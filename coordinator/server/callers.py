@@ -1,7 +1,5 @@
 """Identifies the client of a TCP connection or of an HTTP request, and handles its login."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Warns when a setting can't take full effect because another setting is lower."""
 
-from __future__ import annotations
-
 import structlog
 
 from coordinator.settings.core import Settings

@@ -1,7 +1,5 @@
 """Keeps the tasks that reach out of the cluster from starting in a clone; see `node/serving/clone.py`."""
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

@@ -1,7 +1,5 @@
 """The steps that a new node or cluster takes without an operator, for the settings `auth_from_start` and `rejoin`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -14,8 +14,6 @@ frozen objects are first counted. They are only unfrozen if their number shows t
 behind. A connection has about as many objects as a watch, and is counted as a watch.
 """
 
-from __future__ import annotations
-
 import gc
 import math
 

@@ -1,7 +1,5 @@
 """Makes the reads of a TCP gateway linearizable, by delaying a client's bytes until the state is confirmed current."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import cast

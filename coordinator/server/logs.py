@@ -1,7 +1,5 @@
 """Sets up logging: one line for each event, as text or JSON, on standard error."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Raises this process's limit on open files, or else lowers the connection limits to fit it."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The TCP and UDP sockets of gateways: binding, TLS, and the checks and limits that apply to every connection."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Tells systemd what the node waits for, when it is ready and when it stops, by the protocol of sd_notify(3)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -4,8 +4,6 @@ This gives that person no new power, as the data folder contains the secret that
 the folder, so no network port accepts it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -5,8 +5,6 @@ It also rewrites a revocation's key if the key has disappeared, for example beca
 backup was restored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import NoReturn

@@ -1,7 +1,5 @@
 """Supervises background tasks: starts them, starts them again after an error, and stops them in order."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ Each of these objects is stored as an account of the cluster (a role or a user).
 descriptions, so a separate key stores those texts. An edit writes both the key and the account.
 """
 
-from __future__ import annotations
-
 from coordinator.node.interface import State
 from coordinator.state.consul.sessions import ROOT
 

@@ -1,7 +1,5 @@
 """Opens, closes and lists the sessions of clients, within the limits of a member. Errors are RequestErrors."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from itertools import islice

@@ -5,8 +5,6 @@ treats that as an error. The function `follow_prefix` is for components of the s
 and tells its caller to read the keys again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, closing

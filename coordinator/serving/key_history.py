@@ -1,7 +1,5 @@
 """Lists the versions of keys a page at a time, for every interface."""
 
-from __future__ import annotations
-
 from itertools import groupby
 
 from coordinator.node.interface import Node

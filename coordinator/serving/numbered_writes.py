@@ -4,8 +4,6 @@ A numbered write has a number within its session. The state keeps its result unt
 retry is not applied twice.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator.errors import RequestError, Status

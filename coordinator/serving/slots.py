@@ -12,8 +12,6 @@ The results of the work are written in transactions that compare the revision of
 a slot without knowing it writes nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -8,8 +8,6 @@ Concurrent writes can enlarge the reply after the trial. It may then exceed the 
 (`state/cut_reads.py`) are completed from history. The same is done for the stored result of a numbered write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterator
 from itertools import count
 

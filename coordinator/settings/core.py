@@ -1,7 +1,5 @@
 """The settings of a node's core. Gateways and features declare their settings in their own folders."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from coordinator.errors import ConfigError

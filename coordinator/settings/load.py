@@ -3,8 +3,6 @@
 Raises `errors.ConfigError`, whose message names the invalid setting and the valid values.
 """
 
-from __future__ import annotations
-
 import os
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ that applying a command needs no check, and that each node can take the limits f
 The checks change nothing, and make no exceptions; `ways_out/rules.py` does.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence

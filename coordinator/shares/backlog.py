@@ -5,8 +5,6 @@ load. A user who floods a member therefore gets up to 90 % of the limit at first
 user's earlier, uncounted writes are done.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

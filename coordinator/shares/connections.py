@@ -5,8 +5,6 @@ clients may use all free connections. When the server is full and they hold more
 connection is closed to make room for a new connection.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Estimates how much a command may add to the state, before the command is applied."""
 
-from __future__ import annotations
-
 import re
 
 from coordinator.state.archive import FLAGS

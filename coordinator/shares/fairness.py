@@ -6,8 +6,6 @@ configured, and nothing is reserved for idle users. Network switches share their
 1998, "dynamic thresholds").
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from heapq import nlargest

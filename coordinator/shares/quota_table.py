@@ -3,8 +3,6 @@
 When a quota is set, and after a restart, the member counts only the bytes that it has measured so far.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 

@@ -3,8 +3,6 @@
 `coordinator_common/quota_keys.py` defines how quotas are stored.
 """
 
-from __future__ import annotations
-
 from coordinator.errors import RequestError, Status
 from coordinator_common.sizes import size_text
 

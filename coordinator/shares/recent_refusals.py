@@ -1,7 +1,5 @@
 """Remembers whom quotas and fair shares have refused, for `coordctl doctor` and the metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from time import monotonic
 

@@ -8,8 +8,6 @@ A command's *author* is the user who requested it. The accounts also store *form
 catalog that users have lost, but that still count for the catalog entries that they wrote earlier (`former_rights.py`).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import chain

@@ -10,8 +10,6 @@ the gap of its *group* (`group_of`). The gap of a group can in turn be merged in
 may cover more revisions than were lost, but never fewer.
 """
 
-from __future__ import annotations
-
 import enum
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 The *author* of a command is the user who requested it. The author of a session is the user who opened it.
 """
 
-from __future__ import annotations
-
 from coordinator.state.accounts import Accounts, may_use
 from coordinator.state.consul.sessions import acting_in
 from coordinator.state.description import Description, Proposer

@@ -15,8 +15,6 @@ new version of the state (`model.VERSION`), as older members can't decode it.
 its client sends keep-alives.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Never

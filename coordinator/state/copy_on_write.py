@@ -11,8 +11,6 @@ this example, the map has two entries, and each page holds one entry:
     a=9 c=3       a=1 b=2 c=absent    none
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator
 from itertools import filterfalse, islice
 from typing import Any

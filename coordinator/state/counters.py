@@ -7,8 +7,6 @@ that is at least as high as every freed counter. So no parent ever gets the same
 before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from coordinator.state.keyspace import Keyspace

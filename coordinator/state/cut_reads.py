@@ -4,8 +4,6 @@ A cut read is a range that ended at `RANGES_SIZE_BYTES_MAX`, although the transa
 bounds. The client can't ask for the next page of such a range, because the keys are no longer what they were.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
 from operator import attrgetter

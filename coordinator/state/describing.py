@@ -4,8 +4,6 @@ Rights are checked against these descriptions when the log is applied. So changi
 that an old log produces.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

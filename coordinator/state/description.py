@@ -4,8 +4,6 @@ The checks read only this description, never the command itself. `describing.py`
 command.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 

@@ -32,8 +32,6 @@ znode, and a *step* is one change of a znode. The *archive* keeps old versions o
 a *gap* records revisions whose versions the archive has dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import chain

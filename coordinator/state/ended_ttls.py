@@ -5,8 +5,6 @@ These records are not part of the replicated state, because members of earlier r
 depend on them. A snapshot file carries them as its supplement, through a restart and to a member that catches up.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 

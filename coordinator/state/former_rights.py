@@ -6,8 +6,6 @@ the entries that the user wrote earlier. They never authorise a request. They ar
 user or role after the author's last key in the catalog is gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from functools import cache
 

@@ -6,8 +6,6 @@ a lock needs time to learn that, and its lock must not be released before then. 
 also takes over the results that the session has stored for retries of its writes, so that no write is applied twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace

@@ -8,8 +8,6 @@ one version, so their maps save each old value before it changes (`copy_on_write
 loop, in pages that take about a millisecond.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from coordinator.state.accounts import Accounts

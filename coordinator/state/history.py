@@ -4,8 +4,6 @@ The changes of one revision are a *batch*, and each change of a key is an *event
 size of the history from any revision on.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence

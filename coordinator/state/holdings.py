@@ -4,8 +4,6 @@ A key counts for the user who wrote it last, and a session for the user who open
 The counts can be derived from the keys and sessions, so snapshots don't contain them.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.state.digest import size_of_key

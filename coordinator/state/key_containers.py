@@ -4,8 +4,6 @@ A dict that grows copies all of its entries at once, and the garbage collector l
 Either would stop the event loop for 50 ms and more.
 """
 
-from __future__ import annotations
-
 import ctypes
 from bisect import bisect_left
 from collections.abc import Iterable

@@ -18,8 +18,6 @@ A *live* version is the current version of an existing key. *History* is the cha
 raises the base revision; `tidy` frees the memory later, except for revisions that a reader has *pinned* (`pin`).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from heapq import merge, nlargest

@@ -10,8 +10,6 @@ slash. A *capture* reads the state in order to write a snapshot, and a *scrub* r
 damage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec

@@ -4,8 +4,6 @@ The *author* of a change is the user who made it. A *numbered write* has a reque
 for retries. The *details* of a key are its metadata for Consul and ZooKeeper: flags, lock index and znode metadata.
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

@@ -9,8 +9,6 @@ cluster can have seen (`revision_jump.py`). So a watch that resumes at an old re
 revision was compacted, and no client mistakes a change of the new cluster for one of the old.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 import msgspec

@@ -7,8 +7,6 @@ A read at a compacted revision fails if a version may be missing: because it was
 cluster had an archive, or because a restore skipped that revision.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import merge

@@ -3,8 +3,6 @@
 Freeing a million keys at once would block the event loop for a third of a second.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from sortedcontainers import SortedList

@@ -1,7 +1,5 @@
 """Writes copied or restored keys together with their saved ACLs, znode metadata and sequence counters."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from coordinator.state.commands import RestoringTxn, Txn

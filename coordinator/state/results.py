@@ -6,8 +6,6 @@ A client can *number* a write within a session. The session then stores the writ
 *acknowledges* that it has received the result.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import NamedTuple
 

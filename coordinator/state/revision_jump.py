@@ -12,8 +12,6 @@ An earlier release raised the revision to the microseconds since 1970 at every r
 than 14 digits, a restore keeps using that formula. JavaScript represents such numbers exactly until the year 2255.
 """
 
-from __future__ import annotations
-
 REVISION_BUMP_DEFAULT = 1_000_000_000
 """The default amount that a restore adds to the revision of the snapshot.
 

@@ -7,8 +7,6 @@ produces. So no invalid document is stored, even if the document or its schema h
 whichever interface the write comes from.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator
 
 import xxhash

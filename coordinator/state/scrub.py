@@ -5,8 +5,6 @@ between the recomputed sums and the digest means that memory does not hold what 
 a mistake in the code. A scrub runs on the event loop, in small steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Sequence
 
 import msgspec

@@ -5,8 +5,6 @@ for each of them the successor session and a second key, the *mark*. The mark is
 readers can see that the key was kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

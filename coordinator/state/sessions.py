@@ -5,8 +5,6 @@ of being applied again. The *floor* of a session is the lowest number that the c
 below the floor are dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any

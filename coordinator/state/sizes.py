@@ -1,7 +1,5 @@
 """Measures how much each key adds to the size of the state (`digest.py`), one page at a time."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from heapq import merge

@@ -16,8 +16,6 @@ event loop. Equal states give equal bytes, however the states came about. In par
 on the records, not on how they were divided into parts.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -7,8 +7,6 @@ While the cluster uses a version of the state below SET_BACK_VERSION, the time n
 clock that is ahead then freezes the time until the other clocks have caught up.
 """
 
-from __future__ import annotations
-
 from coordinator.state.model import SET_BACK_VERSION, SetBack
 
 SET_BACK_MS_MIN = 5_000

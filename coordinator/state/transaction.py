@@ -1,7 +1,5 @@
 """Runs a write: collects its changes without touching the key space, then commits all of them or none."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Container, Iterator, Sequence
 from heapq import merge

@@ -6,8 +6,6 @@ the user. So no session ever belongs to a name that a new user could get. If the
 still exists and can be deleted again.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from coordinator.state.accounts import Accounts

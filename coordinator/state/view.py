@@ -7,8 +7,6 @@ A range with a delimiter lists keys like a directory: all keys that have the sam
 returned as that one prefix, which is called a *child*.
 """
 
-from __future__ import annotations
-
 import operator
 import sys
 from collections.abc import Callable, Iterable, Iterator

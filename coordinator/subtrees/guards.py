@@ -4,8 +4,6 @@ The rules are in the table of `coordinator_common/subtrees/kinds.py`. Some keys,
 cluster act with the rights of the key's author. This module also chooses the author for a copy of such a key.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.access.user_node import UserNode

@@ -1,7 +1,5 @@
 """Reads pages of keys together with their metadata, such as their sessions and their ZooKeeper attributes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from operator import attrgetter

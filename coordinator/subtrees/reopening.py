@@ -4,8 +4,6 @@ A reopened session gets its old id. So keys that were in one session stay togeth
 second session. If no key is then written to the reopened session, the leader ends it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.access.user_node import UserNode

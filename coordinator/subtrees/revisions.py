@@ -1,7 +1,5 @@
 """Lists the keys that one revision has changed, and the current state of each key."""
 
-from __future__ import annotations
-
 from functools import cache, partial
 
 from coordinator.access.user_node import UserNode

@@ -1,7 +1,5 @@
 """Classifies keys (as znodes, Consul's entries and so on), and reads the state without checking any user's rights."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode

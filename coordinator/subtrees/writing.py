@@ -1,7 +1,5 @@
 """Plans the transaction that writes keys together with their metadata, and reports why a key can't be written."""
 
-from __future__ import annotations
-
 import enum
 from bisect import bisect_left
 from collections import defaultdict

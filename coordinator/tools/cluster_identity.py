@@ -1,7 +1,5 @@
 """Tells whether two Consul or Eureka servers belong to the same cluster. Neither API has a cluster id."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import combinations
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Client libraries report most mistakes alike, as a closed connection or a timeout
 its own, over which it sends a greeting and never a password or token.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

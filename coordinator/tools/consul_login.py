@@ -1,7 +1,5 @@
 """The credentials that imports, exports and bridges send to Consul's API, and the options that they share for it."""
 
-from __future__ import annotations
-
 import base64
 import os
 

@@ -1,7 +1,5 @@
 """Calls the cluster that a `coordctl` context names, for commands that run on the administrator's machine."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """The TLS options of the commands that connect to both Coordinator and another system."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Mapping

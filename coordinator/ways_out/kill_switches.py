@@ -5,8 +5,6 @@ removes at least one of these ways from an existing flag, and adds none. While s
 flag on again. So each flag can be written only a few times, and the state can't grow without bound.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 

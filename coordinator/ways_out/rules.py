@@ -7,8 +7,6 @@ package imports no gateway: it shares each marker with its writer through `coord
 `tests/unit/shares/table/` tries the operations of every interface at every limit.
 """
 
-from __future__ import annotations
-
 from coordinator.node.writes.ways import SMALL_BYTES_MAX, Way, is_retry, needs_space
 from coordinator.shares.demand import item_claimed_by
 from coordinator.state import commands as c

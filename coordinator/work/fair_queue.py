@@ -1,7 +1,5 @@
 """A queue in which users take turns, regardless of how many tasks each user adds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Container

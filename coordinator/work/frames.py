@@ -1,7 +1,5 @@
 """The messages between a node and a worker process. Each message is preceded by its size in four bytes."""
 
-from __future__ import annotations
-
 from typing import IO
 
 import msgspec

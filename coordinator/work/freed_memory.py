@@ -5,8 +5,6 @@ heap for each thread, and memory that is freed there stays with the process. Wit
 up to three times the size of the state.
 """
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Callable
 

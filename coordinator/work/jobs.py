@@ -4,8 +4,6 @@ Done all at once, the work could delay heartbeats and cause an election. It bypa
 for clients, because clients must not be able to delay it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Counts the values in a JSON text before it is parsed, because parsing costs far more per value than per byte."""
 
-from __future__ import annotations
-
 
 def has_more_values(text: bytes, most: int) -> bool:
     """Returns whether the lists and objects of a UTF-8 JSON text contain more than `most` values.

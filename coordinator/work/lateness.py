@@ -1,7 +1,5 @@
 """Measures how far the event loop lags, by the delay of a periodic timer. The whole node shares this measurement."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A lock for work that many requests wait for, such as encoding a reply that they share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ The operating system ends the process when a job exceeds its CPU time. The proce
 bytes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import signal

@@ -14,8 +14,6 @@ for its turn, and the request is served after all if there is room by then.
 Long work uses the scheduler through `steps.TimeSlicer`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import math

@@ -7,8 +7,6 @@ A node without sessions and writes can miss a stall of less than 0.6 s. If the p
 the log only says where the node happened to be.
 """
 
-from __future__ import annotations
-
 import _thread
 import signal
 import threading

@@ -9,8 +9,6 @@
 With `asyncio.sleep(0)` instead, a hundred requests would run a hundred slices before Raft gets its next message.
 """
 
-from __future__ import annotations
-
 from time import perf_counter
 
 from coordinator.work.scheduler import SLICE_S, Kind, current_scheduler

@@ -3,8 +3,6 @@
 A thread would not do: it competes with the event loop for the interpreter, and can't be killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

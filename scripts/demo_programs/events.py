@@ -1,7 +1,5 @@
 """Events that the programs of the demo report on standard output: one line each, with a timestamp."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """Shows how services find each other, and how quickly they notice that an instance has ended."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import queue

@@ -1,7 +1,5 @@
 """The order service. It finds the instances of the payment service through the cluster, and sends each order to one."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import sys

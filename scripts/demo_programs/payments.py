@@ -1,7 +1,5 @@
 """One instance of the payment service. It listens on a free port and registers it."""
 
-from __future__ import annotations
-
 import signal
 import socketserver
 import sys

@@ -1,7 +1,5 @@
 """Writes the reference pages. With --check, it changes nothing, and fails if a page is outdated."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

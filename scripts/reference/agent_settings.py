@@ -1,7 +1,5 @@
 """Lists the settings and flags of Consul's agent, and says how Coordinator's agent treats each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from coordinator.agent.known_settings import GROUPS, HARMLESS, HONOURED, REFUSED, flags, group_of

@@ -1,7 +1,5 @@
 """Describes `coordctl` and `coordinator` by their help texts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

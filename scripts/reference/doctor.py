@@ -1,7 +1,5 @@
 """Describes the checks of `coordctl doctor`, from their docstrings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from coordinator_common.diagnosis import documents

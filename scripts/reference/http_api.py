@@ -1,7 +1,5 @@
 """Describes the HTTP API by the OpenAPI document that a node serves."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Describes the metrics that a node serves, and the alerts in examples/monitoring."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import yaml

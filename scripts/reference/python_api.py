@@ -1,7 +1,5 @@
 """Describes the client library: its exported names, with signatures and docstrings as they are in the source."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import importlib

@@ -1,7 +1,5 @@
 """Fetches the descriptions that a running node serves about itself, for the reference pages."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 import time

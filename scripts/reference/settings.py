@@ -1,7 +1,5 @@
 """Describes the settings of a node by their declarations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from coordinator.server.gateways import SECTIONS

@@ -3,8 +3,6 @@
 The site has the layout of the repository, so links to files outside of docs/ work, and README.md is its home page.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The API server and the controllers of Kubernetes, on loopback."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence

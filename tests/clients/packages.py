@@ -1,7 +1,5 @@
 """Published client libraries and programs, installed once into .etcd-clients/ of the repository."""
 
-from __future__ import annotations
-
 import fcntl
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Runs the manual's recipes for other projects' clients, while each node is lost in turn."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Iterator

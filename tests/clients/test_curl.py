@@ -1,7 +1,5 @@
 """Tests curl against a node's client port: HTTP/1 and HTTP/2, plain requests and gRPC calls."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

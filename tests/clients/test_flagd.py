@@ -1,7 +1,5 @@
 """Flags in the format of flagd have the same values here as with flagd's own evaluator."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

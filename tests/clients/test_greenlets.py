@@ -1,7 +1,5 @@
 """The blocking client works with gevent and eventlet, whether it is imported before or after monkey patching."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The gRPC library of Node.js: calls, streams, deadlines, cancellation, metadata, errors and sizes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

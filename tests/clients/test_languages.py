@@ -3,8 +3,6 @@
 The programs are in examples/. They use Python, Node, Go and Java, and some use gRPC.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

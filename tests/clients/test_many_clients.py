@@ -1,7 +1,5 @@
 """Tests the cost of 10,000 streams on one connection and of 5,000 connections, and the effect on other clients."""
 
-from __future__ import annotations
-
 import resource
 import statistics
 import subprocess

@@ -1,7 +1,5 @@
 """Runs nghttp2's tools against the client port, to check frames and to make many calls on many connections."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

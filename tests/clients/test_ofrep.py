@@ -1,7 +1,5 @@
 """Tests the published OFREP (OpenFeature) providers for Python, Node.js and browsers against a node."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Runs OpenFeature's test scenarios for flagd evaluators against our OpenFeature provider for Python."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

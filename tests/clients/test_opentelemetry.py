@@ -1,7 +1,5 @@
 """The library under OpenTelemetry's real launcher, with the instrumentations that it gets by default."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sysconfig

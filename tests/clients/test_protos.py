@@ -1,7 +1,5 @@
 """proto/ compiles as it is: with protoc for Go and Java, and with the loader of Node.js."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Real receivers of pushed changes: Express with its default size limit, and Spring Boot with Eureka's client."""
 
-from __future__ import annotations
-
 import json
 import re
 import select

@@ -1,7 +1,5 @@
 """Published Redis clients: redis-cli, redis-py, Lettuce, ioredis and node-redis."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

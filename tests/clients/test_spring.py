@@ -1,7 +1,5 @@
 """Compares a node with a real Spring Config Server, and runs a Spring program that is configured by a node."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.error

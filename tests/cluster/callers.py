@@ -1,7 +1,5 @@
 """Servers that answer with their names, and callers that find them through a cluster and report those names."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Runs Traefik and nginx in front of a cluster, so that a test can restart and reload them as an operator does."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

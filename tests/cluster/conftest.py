@@ -1,7 +1,5 @@
 """Cluster fixtures. A test that disrupts nodes gets its own cluster; the other tests of a file share one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -5,8 +5,6 @@ bytes are in a journal, if an undamaged snapshot covers it, or if its key comes 
 Each entry has its own frame, and damage to a journal always hits an entry.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Asks the DNS gateway of real nodes, with a resolver and with dig."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from dataclasses import dataclass, field

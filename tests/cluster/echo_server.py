@@ -6,8 +6,6 @@ It writes each request to the file LOG before it handles it. So a test knows whi
 server was killed.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -4,8 +4,6 @@ Each node is a process of its own, with the same arguments, settings and log as 
 test_localcluster.py (in the foreground), `tests/faults/` and `coordinator_client.testing`.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import itertools

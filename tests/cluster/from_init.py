@@ -1,7 +1,5 @@
 """A cluster with the settings and certificates of `coordinator init`, whose users are set up as the manual says."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

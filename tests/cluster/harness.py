@@ -1,7 +1,5 @@
 """Runs clusters of real nodes for tests. Each node is a process, started as scripts/cluster would start it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from pathlib import Path

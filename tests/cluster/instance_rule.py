@@ -1,7 +1,5 @@
 """A model of the rule for an instance's state (docs/reference/services.md), and each interface's exceptions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Writes keys through every interface of a cluster, and reads them as each interface's clients see them."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools

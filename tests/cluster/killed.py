@@ -4,8 +4,6 @@ The command is killed just before it makes its STEP-th change to the machine. If
 the node are killed too, as in a power failure.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

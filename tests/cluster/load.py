@@ -1,7 +1,5 @@
 """Continuous writes, to measure how long a cluster accepts none and whether any are lost."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

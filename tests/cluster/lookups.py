@@ -1,7 +1,5 @@
 """Every way to ask one node for the endpoints of a service whose name begins with `pay`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Simulated machines for tests: network namespaces connected by a bridge. Nothing else can reach them."""
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Runs nginx and HAProxy in front of a cluster: with their defaults, or with the files of deploy/."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

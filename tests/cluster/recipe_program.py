@@ -4,8 +4,6 @@ It prints a line of JSON for each turn: the recipe, and what it observed. It con
 programs use the same names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

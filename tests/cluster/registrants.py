@@ -1,7 +1,5 @@
 """Simulated programs that register an instance. Each interface has a class, and each object is one run."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

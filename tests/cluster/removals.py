@@ -1,7 +1,5 @@
 """Observes how instances are removed."""
 
-from __future__ import annotations
-
 import json
 
 WAIT_S_MAX = 30

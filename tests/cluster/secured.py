@@ -1,7 +1,5 @@
 """A cluster with TLS for clients and members, and with users who have certificates, passwords and tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path

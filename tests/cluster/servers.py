@@ -4,8 +4,6 @@ Each has its own mounts and processes. What it writes to /etc, /var and the like
 or user of this machine changes. All its processes end with the test.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

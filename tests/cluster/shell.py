@@ -1,7 +1,5 @@
 """Runs `coordctl` as a process against a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A simulated operator, who runs the manual's code blocks that are marked `ssh` on the machines of servers.py."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

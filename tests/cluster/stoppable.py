@@ -3,8 +3,6 @@
 The page size is reduced to a few keys, so that even a small subtree takes many calls.
 """
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import os

@@ -4,8 +4,6 @@ Like systemd, it runs ExecStartPre, then ExecStart as the unit's user, with the 
 folder, and waits for READY=1 if its type is `notify`. It applies none of the sandboxing, and restarts nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import runpy

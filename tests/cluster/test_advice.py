@@ -1,7 +1,5 @@
 """An operator who follows the printed recovery steps keeps all recoverable data, and is told of every loss."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

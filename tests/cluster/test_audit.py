@@ -1,7 +1,5 @@
 """`coordctl audit` on a cluster of real nodes, one of which is down."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The secure mode of the benchmarks measures what it claims, on real clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

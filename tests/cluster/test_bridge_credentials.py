@@ -1,7 +1,5 @@
 """Runs both bridges and an import between two nodes that each have their own CA, client certificates and users."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -5,8 +5,6 @@ the expected state allows. The seed determines the steps, but not their timing. 
 session expires because the machine is busy, the final result must be the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

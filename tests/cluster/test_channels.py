@@ -1,7 +1,5 @@
 """Tests publish/subscribe channels while real nodes are killed and paused."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Health checks of real nodes: targets fail and recover, nodes are killed, and instances are removed."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The asyncio client while the real nodes that it uses are killed and paused."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

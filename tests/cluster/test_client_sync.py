@@ -1,7 +1,5 @@
 """The blocking client while the real nodes that it uses are killed."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

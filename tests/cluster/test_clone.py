@@ -1,7 +1,5 @@
 """A clone calls nobody, whatever happens to its members, until an operator releases it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import threading

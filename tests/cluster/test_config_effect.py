@@ -1,7 +1,5 @@
 """A change of settings reports its effect on real programs, and `doctor` names a document that can't be parsed."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import dataclass

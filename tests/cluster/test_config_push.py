@@ -1,7 +1,5 @@
 """Tests pushing files of settings and flags to real nodes that enforce schemas and permissions."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`config put` and `config set` on a real node, for a user who only has the grant `--settings shop`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The output and exit codes of coordctl with a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

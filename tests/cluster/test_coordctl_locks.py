@@ -1,7 +1,5 @@
 """`coordctl locks` with real nodes: what it lists, for whom, and when nodes fail."""
 
-from __future__ import annotations
-
 import json
 from urllib.request import urlopen
 

@@ -1,7 +1,5 @@
 """`coordctl webhook` with a real node and a real target."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

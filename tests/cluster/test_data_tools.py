@@ -4,8 +4,6 @@ The tools are also paused or killed halfway. After each run of a tool, only the 
 changed, no secret can be read, and exit code 0 means that the tool has finished its work. Set `SEED` to repeat a run.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

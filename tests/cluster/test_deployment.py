@@ -5,8 +5,6 @@ hand. The cluster is upgraded and backed up. Then its machines are lost, and its
 `init`.
 """
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """DNS of real nodes, queried with dnspython's resolver over UDP and TCP."""
 
-from __future__ import annotations
-
 import json
 
 import dns.flags

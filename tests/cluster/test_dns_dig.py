@@ -3,8 +3,6 @@
 `dig` is in the package bind9-dnsutils of Debian and Ubuntu.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

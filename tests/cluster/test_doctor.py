@@ -1,7 +1,5 @@
 """`coordctl doctor` and `status` on real nodes. Most faults are in tests/unit/cli/test_health.py."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """When a user edits a key with coordctl, the key stays attached to its session, or coordctl reports otherwise."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

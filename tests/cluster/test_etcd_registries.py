@@ -1,7 +1,5 @@
 """Unmodified services that register in etcd are called by a Python program and found with `dig`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

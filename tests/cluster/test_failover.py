@@ -1,7 +1,5 @@
 """Nodes fail under load: no acknowledged write is lost, and writes continue."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

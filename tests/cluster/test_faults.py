@@ -1,7 +1,5 @@
 """Random kills and pauses of one node at a time, while clients write, watch and keep a session."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Rollouts of feature flags on real nodes, some of which are killed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """Runs the programs of docs/guides/follow-a-primary.md, and checks what callers see while primaries fail."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

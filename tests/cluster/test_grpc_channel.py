@@ -1,7 +1,5 @@
 """Tests gRPC channels under constant load while real servers start, drain, stop and are killed."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

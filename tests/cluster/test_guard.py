@@ -1,7 +1,5 @@
 """If all instances of a service vanish at once, the guard keeps and marks them until they register again."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import http.client

@@ -3,8 +3,6 @@
 The requests come through proxies, from curl, and from a machine that dies.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

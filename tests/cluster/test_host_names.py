@@ -4,8 +4,6 @@ Each cell of the table has a name and a port of its own, at which relays lead to
 time, on uvloop and with the system's resolver, so each also has neighbours whose lookups hang. No fault is ever healed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

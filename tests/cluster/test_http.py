@@ -1,7 +1,5 @@
 """The HTTP API of real nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

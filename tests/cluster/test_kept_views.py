@@ -1,7 +1,5 @@
 """Service views that are saved in a file give programs an address to call, even while the real nodes are down."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

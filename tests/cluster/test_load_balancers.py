@@ -1,7 +1,5 @@
 """A client behind a load balancer moves away from a faulty node, and stays within the limits of proxies."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

@@ -1,7 +1,5 @@
 """`coordinator cluster` and `scripts/cluster`, used as in a terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

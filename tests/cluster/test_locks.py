@@ -1,7 +1,5 @@
 """Locks while real programs and nodes are killed and paused: one holder at a time, and all get their turn."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

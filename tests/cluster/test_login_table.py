@@ -3,8 +3,6 @@
 DNS is left out, because it has neither TLS nor a login.
 """
 
-from __future__ import annotations
-
 import itertools
 import queue
 import socket

@@ -1,7 +1,5 @@
 """`coordctl logout` ends a login on all nodes of a real cluster."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -3,8 +3,6 @@
 No acknowledged write is lost, and writes continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

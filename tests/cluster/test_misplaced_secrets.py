@@ -1,7 +1,5 @@
 """A token or password that is given in the place of a name appears in no log, whatever the interface."""
 
-from __future__ import annotations
-
 import base64
 import json
 import socket

@@ -1,7 +1,5 @@
 """Each numbered write is applied once, and its result reaches the client, even if the leader is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Sequence

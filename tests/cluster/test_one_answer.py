@@ -4,8 +4,6 @@ A seeded program writes random service keys. The test computes the expected endp
 endpoint is identified by a unique port, to which nothing connects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

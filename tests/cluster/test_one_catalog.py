@@ -1,7 +1,5 @@
 """When an instance is registered or removed through any interface, all interfaces show the change."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

@@ -1,7 +1,5 @@
 """Tests `tls_client_cert_optional` while a cluster changes. test_login_table.py has the rules for each port."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

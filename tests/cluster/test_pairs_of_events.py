@@ -5,8 +5,6 @@ in one cluster. After each event, the cell waits until both the catalog and real
 `instance_rule.Model`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Real programs stay registered while they pause, and are removed when they are killed."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Clients write all the time, and no write may fail. test_shared_network.py does the same on several machines.
 """
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Programs go on while the real Traefik or nginx restarts and reloads, and each team behind it keeps its share."""
 
-from __future__ import annotations
-
 import queue
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

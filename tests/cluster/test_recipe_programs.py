@@ -1,7 +1,5 @@
 """Real programs use all recipes concurrently, while the nodes that they are connected to are killed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

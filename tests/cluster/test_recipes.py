@@ -1,7 +1,5 @@
 """Queues, counters, barriers and caches while nodes are killed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Recovery of real nodes after disasters."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Each case provokes a refusal, takes the command from its text, runs it, and repe
 the call, the case checks its effect instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """With the proxy configurations of deploy/ and the manual's settings, a failing proxy or node removes no instance."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

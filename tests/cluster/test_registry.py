@@ -1,7 +1,5 @@
 """The Registry service of real nodes: instances are found on all nodes, and removed when their program ends."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

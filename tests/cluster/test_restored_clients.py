@@ -1,7 +1,5 @@
 """Real nodes are restored from a backup while clients of every protocol that has sessions keep running."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

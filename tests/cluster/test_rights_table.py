@@ -1,7 +1,5 @@
 """Checks on a real node that each grant in the table of docs/reference/rights.md is necessary and sufficient."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

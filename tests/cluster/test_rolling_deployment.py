@@ -1,7 +1,5 @@
 """The servers of docs/guides/deploy-a-service.md are replaced by SIGTERM under load, and no POST fails."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 

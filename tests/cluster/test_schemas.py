@@ -1,7 +1,5 @@
 """A schema is enforced through every interface of real nodes."""
 
-from __future__ import annotations
-
 import base64
 import json
 import urllib.error

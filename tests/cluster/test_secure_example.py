@@ -3,8 +3,6 @@
 tests/test_docs.py runs the same file on a local cluster.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Services are removed when they end, and only then."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -3,8 +3,6 @@
 Each machine is a network namespace. The programs write, read, watch and keep sessions, and nothing may fail.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -3,8 +3,6 @@
 The commands that forward signals to a child process are tested in tests/unit/cli/.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

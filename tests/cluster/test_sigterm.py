@@ -1,7 +1,5 @@
 """Tests `drain_on_sigterm` in many kinds of programs. test_rolling_deployment.py tests what callers see."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Bytes that flow are progress: a node serves a slow client to the end, and still cuts off one that has stopped."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """`coordctl subscribers` with programs on three real nodes, of which one is killed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

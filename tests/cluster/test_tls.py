@@ -1,7 +1,5 @@
 """Tests which clients a cluster accepts if it requires client certificates, and which errors refused clients get."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

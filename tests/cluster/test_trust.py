@@ -1,7 +1,5 @@
 """Tests revoking certificates, replacing the CA and regaining root on real nodes set up by `coordinator init`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

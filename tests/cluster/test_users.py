@@ -1,7 +1,5 @@
 """Clients with user accounts continue while nodes fail and accounts change."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

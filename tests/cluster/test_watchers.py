@@ -1,7 +1,5 @@
 """Many watches on all nodes see the same events in the same order, even if a node fails."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

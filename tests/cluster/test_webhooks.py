@@ -1,7 +1,5 @@
 """Webhooks of real nodes: every change arrives, in order, while the nodes that deliver them are killed."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

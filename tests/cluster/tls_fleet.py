@@ -1,7 +1,5 @@
 """A cluster whose members use TLS with each other."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

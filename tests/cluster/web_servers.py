@@ -1,7 +1,5 @@
 """Starts the web servers that register themselves, and sends them requests."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from urllib.request import urlopen

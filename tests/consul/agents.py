@@ -1,7 +1,5 @@
 """Starts agents, and the web servers that they check."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import selectors

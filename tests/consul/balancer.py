@@ -1,7 +1,5 @@
 """A load balancer, as Consul's clients know only one address."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -4,8 +4,6 @@ Session ids and indexes differ between the two servers. Tests use the real Consu
 node. Any two indexes must compare in the same way on both servers.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """A real Consul and our nodes, for the tests of one file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Random operations on keys and sessions."""
 
-from __future__ import annotations
-
 import base64
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Programs that a test starts, kills and starts again."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

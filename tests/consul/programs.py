@@ -1,7 +1,5 @@
 """Consul's client programs, and the cluster that they use."""
 
-from __future__ import annotations
-
 import shutil
 import urllib.error
 import urllib.request

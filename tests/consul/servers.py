@@ -1,7 +1,5 @@
 """A real Consul as a separate process, and a plain client of its HTTP API."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """`coordinator bridge-consul` between a real Consul and a node."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`coordinator import-consul` and `export-consul`, with a real Consul that has awkward data."""
 
-from __future__ import annotations
-
 import base64
 import json
 from urllib.parse import quote

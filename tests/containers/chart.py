@@ -1,7 +1,5 @@
 """Renders the Helm chart, and reads the manifests that are generated from it."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

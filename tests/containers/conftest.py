@@ -1,7 +1,5 @@
 """Builds the container image once for all tests."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

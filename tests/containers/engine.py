@@ -4,8 +4,6 @@ The base image consists of this machine's /usr, with this Python in /usr/local. 
 Containerfile uses are supported. Containers get their own mounts and processes, a read-only root, and no capabilities.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

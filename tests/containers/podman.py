@@ -3,8 +3,6 @@
 No registry is used. The base image is Debian 12 with its Python 3.11, and pip finds the packages in a folder.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

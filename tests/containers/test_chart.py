@@ -1,7 +1,5 @@
 """Tests what the Helm chart renders, and which values it refuses."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The chart's programs and nodes as local processes, with a stand-in for the API server of Kubernetes."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """deploy/compose.yaml, as the real Compose reads it, with the commands of docs/operate/containers.md."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Checks the files of deploy/ by reading them, without running a container."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

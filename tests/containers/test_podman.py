@@ -1,7 +1,5 @@
 """Builds the image with the manual's command, and runs it in Podman with the settings of the pods."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Edits in the dashboard and on the command line."""
 
-from __future__ import annotations
-
 from coordinator.gateways.dashboard.pages import files
 
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}

@@ -1,7 +1,5 @@
 """Checks that each view of the dashboard is accessible in both themes, and fully visible at each width."""
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A real browser that shows the dashboard of real nodes."""
 
-from __future__ import annotations
-
 import importlib.util
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A cluster with users, and browser pages that are logged in."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import connect

@@ -4,8 +4,6 @@ For example, `python -m tests.dashboard.pictures 300 cluster key` makes changes 
 pictures `cluster` and `key`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import random

@@ -3,8 +3,6 @@
 Also tests what a user with few rights sees on these pages and on the pages for services.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

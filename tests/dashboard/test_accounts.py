@@ -1,7 +1,5 @@
 """Root can edit users, roles and tokens in the dashboard; other users see no controls for that."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordctl.permissions import spell

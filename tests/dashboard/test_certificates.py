@@ -1,7 +1,5 @@
 """Tests the dashboard's login in clusters that have client certificates: behind nginx, and beside other clients."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.clients.xds.programs import Programs, bootstrap

@@ -1,7 +1,5 @@
 """A user changes settings on the Config page, sees what the change does, and takes it back."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

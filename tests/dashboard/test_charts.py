@@ -1,7 +1,5 @@
 """The charts of the cluster's page fit on the screen, whatever figures they show."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

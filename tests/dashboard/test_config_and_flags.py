@@ -1,7 +1,5 @@
 """Operators change configuration and feature flags in the dashboard, and roll their changes back."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """A dialog that previews a change refuses to apply it if somebody else has changed the previewed data meanwhile."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

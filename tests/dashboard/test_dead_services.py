@@ -1,7 +1,5 @@
 """Every node's dashboard shows a killed service in red until a user dismisses it, even after nodes restart."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 The functions behind the editor, such as merging, are also tested with random input.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The dashboard keeps working while nodes fail."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import connect

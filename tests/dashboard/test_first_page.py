@@ -1,7 +1,5 @@
 """The header and the first page tell the truth about the members and their elections, without scrolling."""
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 

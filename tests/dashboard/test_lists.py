@@ -1,7 +1,5 @@
 """Every row of the key tree has a name, and a long list of items is a single stop for the Tab key."""
 
-from __future__ import annotations
-
 import json
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """After a logout or a change of user, no tab keeps the token, or anything that was loaded or typed."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import LoginFailed, connect

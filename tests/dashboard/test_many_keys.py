@@ -1,7 +1,5 @@
 """Tests the dashboard with 100,000 keys in one folder."""
 
-from __future__ import annotations
-
 import time
 from urllib.parse import parse_qs, urlsplit
 

@@ -1,7 +1,5 @@
 """Over plain HTTP, all pages of a browser share six connections to a node."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import connect

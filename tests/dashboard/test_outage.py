@@ -1,7 +1,5 @@
 """When the cluster has lost its majority, every view says so, and shows the node's last known state."""
 
-from __future__ import annotations
-
 import json
 import re
 

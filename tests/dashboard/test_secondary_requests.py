@@ -1,7 +1,5 @@
 """A view shows its main content when a request for something else fails, and says what is missing."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

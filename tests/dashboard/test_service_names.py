@@ -1,7 +1,5 @@
 """Every command and view shows a service's name as it was registered, whichever interface registered it."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

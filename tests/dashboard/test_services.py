@@ -1,7 +1,5 @@
 """Tests the dashboard's pages for services, their instances, and a single instance."""
 
-from __future__ import annotations
-
 import json
 from urllib.request import Request, urlopen
 

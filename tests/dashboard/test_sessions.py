@@ -1,7 +1,5 @@
 """Tests how the dashboard shows sessions, and the locks and elections of real clients."""
 
-from __future__ import annotations
-
 import base64
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 They are viewed as root, as a user with few rights, with many services, and while one node does not answer.
 """
 
-from __future__ import annotations
-
 import contextlib
 from urllib.request import Request, urlopen
 

@@ -1,7 +1,5 @@
 """Tests the overview tables of Services, Machines, Config and Flags, as root and as a user with few rights."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from urllib.request import Request, urlopen

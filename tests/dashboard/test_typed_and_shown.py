@@ -1,7 +1,5 @@
 """The dashboard's fields, filters, numbers and rules neither distort a user's input nor misrepresent the data."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

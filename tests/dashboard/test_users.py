@@ -1,7 +1,5 @@
 """Users see what they may read, and edit what they may write."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import connect

@@ -1,7 +1,5 @@
 """Each view of the dashboard shows the live state of the cluster, and is accessible, for example by keyboard."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Creates CA and user certificates with openssl and cfssl. Each is stored in the files NAME.pem and NAME.key."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ They behave like etcd's client libraries: they report failed calls, and open a s
 at the same revision.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

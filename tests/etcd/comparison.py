@@ -1,7 +1,5 @@
 """Runs the same program on two servers, and describes the differences."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A real etcd and one of our nodes, for comparison."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

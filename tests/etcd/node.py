@@ -1,7 +1,5 @@
 """Runs one of our nodes on a thread of this process: it starts faster than a process, and checks passwords quickly."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Coroutine, Iterator

@@ -1,7 +1,5 @@
 """Real etcd servers as separate processes, with their data in a folder of the test."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Random programs of calls to etcd's API. The same seed gives the same program."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

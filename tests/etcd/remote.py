@@ -1,7 +1,5 @@
 """A client that sends raw messages of etcd's API, and returns replies in a form that can be compared."""
 
-from __future__ import annotations
-
 import queue
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Short functions that create requests of etcd's API."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A sequence of calls to etcd's API, with every method, error and edge case."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs random programs of users, roles and permissions on a real etcd and on our node, and compares the results."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Administrators get the same results from our node as from a real etcd, with etcdctl and with client libraries."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Alarms that an operator raises have the same effect as in a real etcd."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

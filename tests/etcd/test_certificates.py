@@ -1,7 +1,5 @@
 """Our node admits the same clients as etcd, as the same users, for each CA file and client certificate chain."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Published client libraries of etcd while the leader is killed. Each runs in a separate process."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

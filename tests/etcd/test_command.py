@@ -1,7 +1,5 @@
 """`coordinator import-etcd` and `export-etcd`, with a real etcd that has awkward data."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """etcdctl with a cluster of three nodes, one of which is killed."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

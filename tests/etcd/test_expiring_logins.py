@@ -1,7 +1,5 @@
 """jetcd and the client for Go keep their locks and watches while tokens expire and nodes are lost."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Compares our JSON gateway with a real etcd's."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import urllib.error

@@ -1,7 +1,5 @@
 """The API server and the controllers of Kubernetes, with three nodes in place of etcd."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

@@ -4,8 +4,6 @@
 tests/etcd` prints its seed.
 """
 
-from __future__ import annotations
-
 import os
 import random
 

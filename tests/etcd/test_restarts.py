@@ -1,7 +1,5 @@
 """Restarts all members one after the other, and compares the errors of clients with those of a real etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Runs the calls of scenario.py on a real etcd and on our node. All replies are equal, except for those listed here."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A real etcd that is restored from a snapshot of our node has the same keys, history and leases."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Compares the streams of a real etcd with those of our node: the same messages in the same order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

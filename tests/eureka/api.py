@@ -1,7 +1,5 @@
 """A plain client of Eureka's API, and other helpers for the tests of that API."""
 
-from __future__ import annotations
-
 import gzip
 import http.client
 import json

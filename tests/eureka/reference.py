@@ -1,7 +1,5 @@
 """A real Eureka server, from Maven Central."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.clients.packages import java

@@ -1,7 +1,5 @@
 """`coordinator bridge-eureka` between a real Eureka, with its self-preservation on, and a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """Unmodified clients of Eureka on a cluster whose nodes are killed, and the example with a Spring service."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Eureka's API on real nodes: deltas across nodes and restarts, probes, and reads without a majority."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer

@@ -4,8 +4,6 @@
 `comparable` and `outcome` ignore.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Prometheus finds the instances of the catalog through Consul's, Eureka's and the HTTP API, as the manual sets it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

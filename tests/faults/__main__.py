@@ -1,7 +1,5 @@
 """The command `python -m tests.faults`."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """Clients that send several gets or puts at once over one connection, which a node serves as a batch."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

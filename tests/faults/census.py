@@ -1,7 +1,5 @@
 """The command `coordinator` with small caches, which reports on a signal what holds its memory."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import gc

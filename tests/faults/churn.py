@@ -1,7 +1,5 @@
 """Visits of short-lived clients. Each visit uses new connections and a new name, and removes what it created."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import ssl

@@ -1,7 +1,5 @@
 """Runs three nodes, an agent and a program for each client library under churn, and measures their memory."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

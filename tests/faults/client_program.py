@@ -1,7 +1,5 @@
 """Runs `traffic.py`, a program that detects whether any operation of a client fails."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A client of Consul's API that writes and reads the same keys as the other clients of a round, and takes a lock."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

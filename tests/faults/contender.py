@@ -14,8 +14,6 @@ The last two kinds print `refused` or `accepted`, and then acquire the lock once
 that loses its place in the queue prints `again` and starts again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

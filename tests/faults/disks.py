@@ -1,7 +1,5 @@
 """A file system that can be full, and an fsync that can fail."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -5,8 +5,6 @@ python -m tests.faults.elections --trials 20 --load    the same under load
 python -m tests.faults.elections --steady 300          elections while other programs keep all processors busy
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

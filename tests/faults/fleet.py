@@ -1,7 +1,5 @@
 """Nodes as processes. Their numbers begin with 1, as in their names."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Clients of the HTTP API, etcd, Eureka, DNS and Redis. Each call goes to a random node, which may be down."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Causes faults in a fleet. After each fault, its cause is removed; nodes may still be recovering."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import ExitStack, suppress

@@ -4,8 +4,6 @@ Its arguments are `blocking` or `asyncio`, and the address of a node. It answers
 name starts a round of work with that name, and an empty line asks for a census of its memory (see census.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

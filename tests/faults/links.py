@@ -1,7 +1,5 @@
 """Connections between members, each through a proxy that can disturb the two directions separately."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterable

@@ -12,8 +12,6 @@ A run succeeds if
 - all contenders that were not killed were served.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -1,7 +1,5 @@
 """Watches and sessions that must survive all faults: watches miss nothing, and kept sessions do not end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Determines the faults of a round. A seed and a number determine everything except the exact timing."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass

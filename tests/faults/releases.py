@@ -1,7 +1,5 @@
 """Earlier releases, with their source from the history of this repository. They run in the current environment."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -3,8 +3,6 @@
 python -m tests.faults.rolling --passes 3
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -1,7 +1,5 @@
 """Runs rounds of faults, and reports their results."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

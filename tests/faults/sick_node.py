@@ -3,8 +3,6 @@
 The variable FAULT_DISK_TROUBLE names a file that contains the current fault: `hangs`, `slow` or `low` (on space).
 """
 
-from __future__ import annotations
-
 import os
 import runpy
 import time

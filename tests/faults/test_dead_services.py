@@ -1,7 +1,5 @@
 """Dead services are recorded even if the leader runs the last release, which lacks that feature."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import aio

@@ -1,7 +1,5 @@
 """Tests the helpers that simulate full disks and failing fsyncs. Skipped if this machine can't run them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the tool in elections.py, which measures leader elections."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A deleted key with a TTL can be restored by a node that knows of the deletion only from a snapshot."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.consensus.disk import LocalDisk

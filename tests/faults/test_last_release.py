@@ -1,7 +1,5 @@
 """Upgrades from the last release node by node, downgrades, and upgrades again, while old and new clients run."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients move their streams to learners, and lose no session and no event when the learners fail."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests the proxies that inject network faults between members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

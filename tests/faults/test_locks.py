@@ -1,7 +1,5 @@
 """Runs the lock fault test with a few contenders, and checks that it detects violations."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

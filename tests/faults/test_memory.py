@@ -1,7 +1,5 @@
 """Under churn on all interfaces, the memory of nodes, agents and clients levels off once their caches are full."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -4,8 +4,6 @@ After each task, no acknowledged write is lost, all revocations still hold, and 
 repeat the order of the tasks and the steps at which commands are killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Tests how the faults for each round of a fault test are chosen."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

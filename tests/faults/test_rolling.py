@@ -1,7 +1,5 @@
 """Tests a rolling restart of a cluster, and how its effect on clients is measured."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Rounds of faults on real nodes."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Upgrading a cluster of an earlier release while clients use it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Each guarantee is violated once, and the violation must be detected."""
 
-from __future__ import annotations
-
 from tests.faults.observers import Change
 from tests.faults.rounds import decide
 from tests.faults.verdict import SHOWN_MAX, judge, limited

@@ -1,7 +1,5 @@
 """The workers count a write as refused only if no node has seen it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from types import SimpleNamespace

@@ -7,8 +7,6 @@ only needs the client library, and only features of the first release, so it als
 as COORDINATOR_CACERT enable TLS, and COORDINATOR_USER and COORDINATOR_PASSWORD make the program log in.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

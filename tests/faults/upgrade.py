@@ -6,8 +6,6 @@ build don't use it.
     python -m tests.faults.upgrade
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

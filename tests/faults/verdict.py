@@ -1,7 +1,5 @@
 """Compares the results of clients with the history of the cluster, without I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from tests.faults.observers import Change

@@ -1,7 +1,5 @@
 """Clients that write and read the same few keys, and record their operations and results."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """A ZooKeeper client that writes and reads the same keys as the other clients of a round."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

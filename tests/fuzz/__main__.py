@@ -4,8 +4,6 @@ The fuzzing is guided by coverage. Inputs that fail are saved in FOLDER (by defa
 replays them is printed.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

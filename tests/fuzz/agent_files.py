@@ -1,7 +1,5 @@
 """Fuzz targets: an agent's configuration files and Consul's policies, both of which are HCL or JSON."""
 
-from __future__ import annotations
-
 import contextlib
 
 from coordinator.agent import config, files

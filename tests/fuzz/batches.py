@@ -1,7 +1,5 @@
 """Fuzz target: a connection of the gRPC front whose methods accept batches."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Fuzz targets: headers of calls and of other requests, gRPC messages, and the first bytes of a connection."""
 
-from __future__ import annotations
-
 import gzip
 
 import hpack

@@ -4,8 +4,6 @@ Our parser may accept what `cryptography` refuses, because OpenSSL decides wheth
 also refuse more. If both accept a certificate, every field must agree.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import random

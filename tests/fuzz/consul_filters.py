@@ -1,7 +1,5 @@
 """Fuzz target: the filter expressions of Consul's clients."""
 
-from __future__ import annotations
-
 import contextlib
 
 from coordinator.catalog.instances import PASSING, parse_instance

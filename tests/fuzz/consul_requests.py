@@ -1,7 +1,5 @@
 """Fuzz target: requests to Consul's API, with their paths and their JSON. No health check is run."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

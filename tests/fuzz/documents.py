@@ -1,7 +1,5 @@
 """Targets: configuration documents."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any

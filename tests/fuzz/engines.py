@@ -1,7 +1,5 @@
 """Target: a real engine that receives any messages from any members, in any order."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fuzz target: registrations of Eureka's clients, in JSON and XML."""
 
-from __future__ import annotations
-
 import json
 from xml.etree import ElementTree
 

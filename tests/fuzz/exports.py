@@ -1,7 +1,5 @@
 """Fuzz target: the exports and backups that `coordctl import` reads."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import struct

@@ -1,7 +1,5 @@
 """Targets: files in a data folder, and files that a member receives."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import struct

@@ -1,7 +1,5 @@
 """Targets: definitions of feature flags, and files of flagd."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Targets: messages between members, and the connections that they arrive on."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import zlib

@@ -1,7 +1,5 @@
 """Target: requests to the HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from unittest import mock

@@ -1,7 +1,5 @@
 """All fuzz targets, with the program instrumented for coverage, which takes some seconds."""
 
-from __future__ import annotations
-
 import atheris
 
 with atheris.instrument_imports(include=["coordinator", "coordinator_common"]):

@@ -1,7 +1,5 @@
 """Fuzz target: requests of Redis clients."""
 
-from __future__ import annotations
-
 from coordinator.gateways.redis.requests import ProtocolError, RequestReader
 from tests.fuzz.target import Choices, Target
 from tests.fuzz.wire import split

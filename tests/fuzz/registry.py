@@ -1,7 +1,5 @@
 """All fuzz targets."""
 
-from __future__ import annotations
-
 from tests.fuzz import (
     agent_files,
     batches,

@@ -1,7 +1,5 @@
 """Targets: keys and values of services, and DNS packets."""
 
-from __future__ import annotations
-
 import contextlib
 
 import dns.exception

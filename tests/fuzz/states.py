@@ -1,7 +1,5 @@
 """Targets: entries of the log, snapshots of the state, and messages between nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import cache

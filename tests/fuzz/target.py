@@ -1,7 +1,5 @@
 """The definition of a fuzz target, and mutations of valid inputs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Sequence

@@ -3,8 +3,6 @@
 Here, Hypothesis mutates valid inputs for a short time; `python -m tests.fuzz` continues for as long as needed.
 """
 
-from __future__ import annotations
-
 import os
 import time
 import tracemalloc

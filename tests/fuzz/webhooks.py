@@ -1,7 +1,5 @@
 """Fuzz target: the Retry-After header in the response to a webhook."""
 
-from __future__ import annotations
-
 from coordinator.features.webhooks.sender import retry_after_s
 from tests.fuzz.target import Target
 

@@ -1,7 +1,5 @@
 """Fuzz targets: HTTP/2 connections, and header blocks."""
 
-from __future__ import annotations
-
 import hpack
 
 from coordinator_common.http2.errors import ConnectionFailure, HeaderListTooLarge

@@ -1,7 +1,5 @@
 """Fuzz target: requests of ZooKeeper's clients."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 

@@ -1,7 +1,5 @@
 """Provides the real programs and libraries that the guides name."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -5,8 +5,6 @@ run   runs a command or a shell on its node, with kubectl, helm and coordctl
 down  ends it, and deletes its data
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the manual's commands on the Kubernetes node. Each scenario has its own folder and namespace."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

@@ -3,8 +3,6 @@
 Its scripts and configuration files are in the folder `node`.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

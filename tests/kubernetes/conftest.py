@@ -1,7 +1,5 @@
 """One Kubernetes for all tests of this folder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

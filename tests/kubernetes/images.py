@@ -4,8 +4,6 @@ The base image is Debian 12 with conda-forge's Python in /usr/local. It is cache
 dependencies, so that the steps of the Containerfile take only seconds.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

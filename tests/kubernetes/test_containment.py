@@ -1,7 +1,5 @@
 """The Kubernetes node is isolated from the machine that runs the tests."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

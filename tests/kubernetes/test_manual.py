@@ -1,7 +1,5 @@
 """The code blocks of the manual under a real kubelet. The scenarios mostly wait, so several run at the same time."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Checks whether each key of a history is linearizable, and finds counterexamples."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass

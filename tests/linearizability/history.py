@@ -1,7 +1,5 @@
 """Operations on an object, as recorded by their clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 

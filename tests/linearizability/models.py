@@ -1,7 +1,5 @@
 """Sequential specifications of objects, which define the correct results of operations."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Hashable
 from dataclasses import dataclass

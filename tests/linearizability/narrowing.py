@@ -9,8 +9,6 @@ Each step only removes information, so if the rest is not linearizable, neither 
 - *In between*: single reads are removed, and single writes get an unknown outcome.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Decides tiny histories by trying all orders, and generates histories by running a real object."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 

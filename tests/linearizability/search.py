@@ -17,8 +17,6 @@ the number of configurations small:
   would lead to another state. They are tried last, as most orders need none of them.
 """
 
-from __future__ import annotations
-
 import bisect
 import enum
 import time

@@ -1,7 +1,5 @@
 """Checks, from the replies that clients got, that no lock had two holders at once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Tests the checker, and its descriptions of results, on histories that are known to be linearizable or not."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

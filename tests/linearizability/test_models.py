@@ -1,7 +1,5 @@
 """Tests the models of the linearizability checker with sequential operations."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Compares the search with a brute-force oracle, and checks histories of a real register."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Turns what internal/tracing.pml prints during a replay into numbered steps."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 

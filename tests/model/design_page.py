@@ -1,7 +1,5 @@
 """Reads the tables in which the design page states the results of the model."""
 
-from __future__ import annotations
-
 from tests.model.spin import FOLDER
 
 SERVER = FOLDER.parents[1] / "coordinator"

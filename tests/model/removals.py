@@ -3,8 +3,6 @@
 coordinator/consensus/DESIGN.md describes the conditions under the same names.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 LEADER, COMMITS = "one_leader_per_term", "commits_survive"

@@ -1,7 +1,5 @@
 """The bounds of each search of the model."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 ALL = (0, 1, 2, 3, 4)

@@ -1,7 +1,5 @@
 """Compiles the model with spin, runs one search, and reads its output."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

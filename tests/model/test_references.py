@@ -1,7 +1,5 @@
 """Compares the text of the model with the code and with the design page. These tests need no spin."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """Searches all states of the model, with the real rules and without each of their conditions."""
 
-from __future__ import annotations
-
 import functools
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The real fault of each alert. A function causes it, awaits its alerts, and repairs it."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

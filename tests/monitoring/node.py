@@ -1,7 +1,5 @@
 """Runs a node like `sick_node`, with one more trouble: `ahead` sets its clock forward."""
 
-from __future__ import annotations
-
 import threading
 import time
 

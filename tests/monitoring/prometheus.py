@@ -1,7 +1,5 @@
 """Runs a real Prometheus with the settings from the manual. Only addresses and intervals differ."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The shipped alert rules and panels."""
 
-from __future__ import annotations
-
 import json
 
 import yaml

@@ -1,7 +1,5 @@
 """In a real Prometheus, each alert follows its real fault and its repair, and each panel has data."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """No alert comes without a real fault that tests it, and without a remedy in the manual."""
 
-from __future__ import annotations
-
 from tests.monitoring.faults import FAULTS
 from tests.monitoring.rules import RULES
 from tests.support import manual

@@ -1,7 +1,5 @@
 """A cluster from `coordinator init` that two teams share, and that Prometheus watches."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

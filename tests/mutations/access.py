@@ -1,7 +1,5 @@
 """Mutations: rights of users, and how long they last."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 STREAMS = "tests/unit/access/test_user_streams.py"

@@ -1,7 +1,5 @@
 """Mutations of how an agent represents its host, keeps users apart, and avoids applying a write twice."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

@@ -1,7 +1,5 @@
 """Mutations of how programs get their settings from configuration documents."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CLIENT = "client/coordinator_common/configuration"

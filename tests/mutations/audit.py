@@ -1,7 +1,5 @@
 """Mutations: the content of the audit log, and its protection from clients that would fill it."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CALLS = "tests/unit/access/test_audit.py"

@@ -1,7 +1,5 @@
 """Mutations that make a backup invalid or outdated, harm other backups or the node, or widen the backup role."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 ROLE = "tests/unit/access/test_backup_role.py"

@@ -1,7 +1,5 @@
 """Mutations of batches, and of the checks that each call in a batch must pass. Only tests of batches judge them."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 BATCHES = "net/batches"

@@ -1,7 +1,5 @@
 """Mutations of the bridge to Consul and Eureka."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

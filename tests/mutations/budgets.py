@@ -1,7 +1,5 @@
 """Mutations that let the work on one user's content delay other users."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 SHARED = "client/coordinator_common"

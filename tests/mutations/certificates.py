@@ -1,7 +1,5 @@
 """Mutations of reading certificates, building their chains, and recognizing revoked ones."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 FIELDS = "tests/unit/certificates/test_generated_fields.py"

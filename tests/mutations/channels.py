@@ -1,7 +1,5 @@
 """Mutations of channels: the order of messages, their limits, and the priority of Raft's traffic."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 HUB = "tests/unit/node/channels/test_hub.py"

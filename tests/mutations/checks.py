@@ -1,7 +1,5 @@
 """Mutations: health checks, the nodes that run them, and the results that they write."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 from tests.mutations.services import of_services
 

@@ -1,7 +1,5 @@
 """Mutations of `coordctl du`, `edit`, `del` and `undo`."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CLI = "client/coordctl"

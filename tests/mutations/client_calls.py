@@ -1,7 +1,5 @@
 """Mutations of how the client's calls reach a node."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CALLS = "tests/unit/client/transport/test_grpc_connection.py"

@@ -1,7 +1,5 @@
 """Mutations of how the client releases its resources and runs the program's callbacks."""
 
-from __future__ import annotations
-
 from tests.mutations.client_calls import of_client
 
 SWEEP = "tests/unit/client/test_interruptions.py::test_a_few_programs"

@@ -1,7 +1,5 @@
 """Mutations that make the cluster trust a single wall clock, or keep the state's time from recovering."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CLOCK = "coordinator/node/health/clock.py"

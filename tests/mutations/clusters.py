@@ -1,7 +1,5 @@
 """Mutations of the checks with which tools verify that they work on the intended cluster."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 SETTING = "tests/unit/tools/recovery/test_cluster_setting.py"

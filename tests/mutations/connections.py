@@ -1,7 +1,5 @@
 """Mutations of the HTTP/2 connection."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

@@ -1,7 +1,5 @@
 """Mutations of Consul's API: its locks and sessions, its transactions, its blocking queries, and its rights."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

@@ -1,7 +1,5 @@
 """Mistakes with which `import`, `edit` and `top` would misread or overlook data."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 MUTATIONS = [

@@ -1,7 +1,5 @@
 """Mutations of elections: pre-votes, votes, terms, and the end of a leadership."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import of_consensus
 
 MUTATIONS = [

@@ -1,7 +1,5 @@
 """Mutations of the log: acknowledging, committing and applying entries."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import of_consensus
 
 MUTATIONS = [

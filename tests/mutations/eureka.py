@@ -1,7 +1,5 @@
 """Mutations of Eureka's API: its deltas, its overrides, its parser, and what users may see."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

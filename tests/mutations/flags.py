@@ -1,7 +1,5 @@
 """Mutations that move users between the variants of a flag, or let invalid definitions or races change a flag."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 TESTS = "tests/unit/features/flags"

@@ -1,7 +1,5 @@
 """Mutations that make a large fleet of clients lose its sessions under overload."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 FRONT, BUDGET = (

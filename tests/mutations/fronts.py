@@ -1,7 +1,5 @@
 """Mutations of the default gRPC server."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

@@ -1,7 +1,5 @@
 """Mutations of the code in `coordinator/server/` that hosts the gateways."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 HOST = "tests/unit/server/test_host.py"

@@ -1,7 +1,5 @@
 """Mutations: the HTTP API."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 REST = "coordinator/gateways/rest"

@@ -1,7 +1,5 @@
 """Mutations that make imports delete or lose data, or report wrong results."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

@@ -1,7 +1,5 @@
 """Mutations of how the data tools treat special keys: locks, records and definitions."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 GUARDS = "coordinator/subtrees/guards.py"

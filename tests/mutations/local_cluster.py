@@ -1,7 +1,5 @@
 """Mutations of how the local cluster tells its own nodes from other processes."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

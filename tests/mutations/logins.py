@@ -1,7 +1,5 @@
 """Mutations: logouts, logins that have expired, and the tokens that programs are given."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 LOGOUTS = "tests/unit/access/test_logouts.py"

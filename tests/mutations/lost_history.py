@@ -1,7 +1,5 @@
 """Mutations of how members notice a shortened journal, a damaged snapshot, and an old copy of a folder."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation, of_consensus
 
 SNAPSHOTS = "tests/simulation/test_damaged_snapshots.py"

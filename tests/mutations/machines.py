@@ -1,7 +1,5 @@
 """Mutations that make a setup command skip its checks, or leave a machine partly changed."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

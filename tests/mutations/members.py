@@ -1,7 +1,5 @@
 """Mutations of linearizable reads, membership changes, leadership transfers, and TLS between members."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import of_consensus
 
 READS = [

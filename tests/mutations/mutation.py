@@ -1,7 +1,5 @@
 """Deliberate mistakes in the program, and running the tests against them."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -1,7 +1,5 @@
 """Mutations: proposals, sessions, watches and the results of numbered writes."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation, of_node, of_state
 
 PROPOSALS = [

@@ -1,7 +1,5 @@
 """Mutations of the plans of `undo`, `import`, `cp` and `mv`."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CLI = "client/coordctl/subtrees"

@@ -1,7 +1,5 @@
 """Mistakes with which a recovery would lose more than it must, or hide a loss."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 MUTATIONS = [

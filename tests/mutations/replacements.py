@@ -1,7 +1,5 @@
 """Mutations that let clients see a change of rights that is only partly applied."""
 
-from __future__ import annotations
-
 from tests.mutations.consul import of
 from tests.mutations.mutation import Mutation
 

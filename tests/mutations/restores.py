@@ -1,7 +1,5 @@
 """Mutations that let clients overlook a restore, or let revisions go backwards after it."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 SUCCESSORS = "coordinator/state/former_sessions.py"

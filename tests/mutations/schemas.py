@@ -1,7 +1,5 @@
 """Mutations of the validation of documents against their schemas."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 ENFORCEMENT = "tests/unit/schemas/test_enforcement.py"

@@ -1,7 +1,5 @@
 """Mutations: the catalog of services, and the answers of DNS."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

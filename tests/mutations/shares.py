@@ -1,7 +1,5 @@
 """Mutations of fair shares and quotas."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 FAIRNESS = "tests/unit/shares/test_fairness.py"

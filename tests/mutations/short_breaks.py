@@ -1,7 +1,5 @@
 """Mutations of how nodes keep their clients through a short outage, and let them go when it lasts too long."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 SIMULATED = "tests/simulation/test_short_breaks.py"

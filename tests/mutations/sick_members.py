@@ -1,7 +1,5 @@
 """Mutations of the safeguards that keep a malfunctioning member from doing more harm than a dead member."""
 
-from __future__ import annotations
-
 from tests.mutations.host import of_host
 from tests.mutations.mutation import Mutation, of_consensus, of_node
 

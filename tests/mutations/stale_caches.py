@@ -1,7 +1,5 @@
 """Mutations that make a node's answers or decisions depend on what it has witnessed since its start."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 COMPARISON = "tests/cluster/restarts/test_comparison.py::test_a_short_history"

@@ -1,7 +1,5 @@
 """Mutations of the journal, snapshots, the data folder, and the checks of frames from the network."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation, of_consensus
 
 JOURNAL = [

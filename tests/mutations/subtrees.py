@@ -1,7 +1,5 @@
 """Mutations of copying, moving, exporting and importing keys."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 CLI = "client/coordctl/subtrees"

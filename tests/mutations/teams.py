@@ -1,7 +1,5 @@
 """Mutations of the isolation between teams in the catalog of services."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

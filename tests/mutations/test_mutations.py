@@ -1,7 +1,5 @@
 """Each mechanism that keeps a guarantee is broken on purpose, and some test must detect it."""
 
-from __future__ import annotations
-
 import importlib
 import signal
 import zlib

@@ -1,7 +1,5 @@
 """Mutations of webhooks: allowed addresses, rights, and reliable delivery."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 from tests.mutations.services import of_services
 

@@ -1,7 +1,5 @@
 """Mutations: znodes in the state, and the order of a session's writes."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation, of_node, of_state
 
 

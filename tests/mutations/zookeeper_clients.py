@@ -1,7 +1,5 @@
 """Mutations of the ZooKeeper gateway: order, sessions, watches and access."""
 
-from __future__ import annotations
-
 from tests.mutations.mutation import Mutation
 
 

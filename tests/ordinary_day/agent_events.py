@@ -1,7 +1,5 @@
 """Programs share the agent of their host."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """A service has a bad path, or a broken or dead instance, and the other requests of its HTTP callers don't suffer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -3,8 +3,6 @@
 Usage: python -m tests.ordinary_day.batch_jobs FUNCTION ARGUMENT... Each line of output is "ok", or describes a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

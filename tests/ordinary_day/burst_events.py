@@ -1,7 +1,5 @@
 """Programs send many gets and puts at once over one connection."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """The programs that run all day, and must notice nothing. Each function starts one, and returns."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

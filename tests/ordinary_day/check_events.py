@@ -1,7 +1,5 @@
 """The nodes probe an instance that is neither healthy nor dead."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import cycle
 from random import Random

@@ -1,7 +1,5 @@
 """The clock for all bounds on time. It nearly stops while the machine is starved."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

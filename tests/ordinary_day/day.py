@@ -1,7 +1,5 @@
 """What bystanders and events work with, and the order in which a day runs them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import traceback

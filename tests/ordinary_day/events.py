@@ -1,7 +1,5 @@
 """What happens on an ordinary day. Each event leaves production in a state in which it can happen again."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import socket

@@ -1,7 +1,5 @@
 """What happens to the library's gRPC channels on an ordinary day."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from random import Random

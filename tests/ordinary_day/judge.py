@@ -1,7 +1,5 @@
 """Records the calls of a day, and collects the findings, so that one fault does not hide the next."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

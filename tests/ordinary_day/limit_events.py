@@ -1,7 +1,5 @@
 """A team reaches its quotas, and goes on without an operator."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from random import Random
 

@@ -1,7 +1,5 @@
 """Programs move large values over links that are slow, or that fall silent."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack, asynccontextmanager
 from random import Random

@@ -1,7 +1,5 @@
 """A person logs out on one machine, and goes on working on another."""
 
-from __future__ import annotations
-
 from random import Random
 
 from coordinator_client import aio

@@ -1,7 +1,5 @@
 """Which instances really serve, and whether an observer's list or a caller's call agrees with that."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The agent's recursor, which is as slow as a name server with a cold cache."""
 
-from __future__ import annotations
-
 import asyncio
 
 import dns.message

@@ -4,8 +4,6 @@ All programs share the test's event loop. In that loop, a link would need severa
 starved machine, a TLS handshake would then outlast the library's timeouts, which no real network causes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterator

@@ -1,7 +1,5 @@
 """Faults of the network that last all day. Each function begins one, in a namespace from `ran_in_namespace`."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from pathlib import Path

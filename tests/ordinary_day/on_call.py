@@ -1,7 +1,5 @@
 """Watches a day with Prometheus and `coordctl doctor`, and reports whatever would wake an operator without need."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A cluster from `coordinator init` with two teams and an agent. All timing is the default."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

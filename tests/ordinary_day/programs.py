@@ -1,7 +1,5 @@
 """The teams' programs. These functions start, stop and crash them, and tell the model."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from typing import Any

@@ -1,7 +1,5 @@
 """A proxy between a team's programs and the cluster restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

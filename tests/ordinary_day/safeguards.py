@@ -1,7 +1,5 @@
 """Reads metrics and logs as an operator would, and reports each safeguard that acts without its trigger."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

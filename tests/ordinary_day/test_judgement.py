@@ -1,7 +1,5 @@
 """The day's judgement finds what it should, and starvation widens only its bounds on time."""
 
-from __future__ import annotations
-
 import io
 import re
 

@@ -1,7 +1,5 @@
 """On an ordinary day in production, nobody notices a safeguard. tests/README.md describes the test."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

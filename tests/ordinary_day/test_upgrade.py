@@ -1,7 +1,5 @@
 """The upgrade's day is too long for every merge, so this test checks that the old release can at least load it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

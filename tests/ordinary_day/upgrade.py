@@ -1,7 +1,5 @@
 """A day on which a cluster of 0.7.0 is upgraded, goes back, and is upgraded again. Its clients stay on 0.7.0."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Programs that keep their views in files start while the cluster works."""
 
-from __future__ import annotations
-
 import socket
 from random import Random
 

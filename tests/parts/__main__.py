@@ -1,7 +1,5 @@
 """`make test-all`: runs the parts with these names, or all. Arguments after `--` are for pytest."""
 
-from __future__ import annotations
-
 import os
 import sys
 

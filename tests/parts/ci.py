@@ -1,7 +1,5 @@
 """The parts of `.ci/run`: a short form of every kind of test, and a slice of the rest."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

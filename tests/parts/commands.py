@@ -1,7 +1,5 @@
 """Runs named lists of commands, and reports their times."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What git knows of this checkout. It may be a shallow clone, or have no history at all."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.parts.commands import ROOT

@@ -3,8 +3,6 @@
 python -m tests.parts.newcomer 3.13 [ARGUMENT OF MAKE]...
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """Options of pytest that choose some of the tests of a part."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import time

@@ -1,7 +1,5 @@
 """With SKIPS_FAIL=1, a skipped test fails, unless its reason is listed here. `.ci/run` sets it if CI=true."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 

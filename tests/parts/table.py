@@ -1,7 +1,5 @@
 """The parts of `make test-all`. Each test belongs to `quick`, to `ci`, or to the part of its folder."""
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections.abc import Mapping, Sequence

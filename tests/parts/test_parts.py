@@ -1,7 +1,5 @@
 """No test is left out of `make test-all`, and `.ci/run` takes no skip or failure for a pass."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Several members of one engine, connected by links that a scenario can slow down, silence or break."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member with the engine of Coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

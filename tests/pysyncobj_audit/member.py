@@ -3,8 +3,6 @@
 Time is simulated: heartbeats are 10 s, election timeouts 60 to 120 s, and only the scenario advances the clock.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from pathlib import Path

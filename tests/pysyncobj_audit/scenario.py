@@ -1,7 +1,5 @@
 """Scenarios: each checks a guarantee that holds with the engine of Coordinator, but not with PySyncObj as released."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Awaitable, Callable

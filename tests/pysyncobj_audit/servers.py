@@ -1,7 +1,5 @@
 """A member of either engine that listens on a real port, for connections from outside the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct

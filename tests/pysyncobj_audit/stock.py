@@ -4,8 +4,6 @@ Its messages are dictionaries and its entries are pickles. Only this module of t
 functions of the package, and only for these tests.
 """
 
-from __future__ import annotations
-
 import copy
 import gzip
 import logging

@@ -1,7 +1,5 @@
 """Findings i and j of the audit in README.md: outcomes of calls, and how entries are applied."""
 
-from __future__ import annotations
-
 import fcntl
 
 import pytest

@@ -1,7 +1,5 @@
 """Findings a, d and part of n of the audit: durability. Each test is named after its scenario in README.md."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

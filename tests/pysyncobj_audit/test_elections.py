@@ -1,7 +1,5 @@
 """Findings e, f and m of the audit in README.md: elections, and reads on a leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.consensus.codec import RequestVote, Vote

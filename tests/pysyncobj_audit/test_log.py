@@ -1,7 +1,5 @@
 """Findings b, c and part of n of the audit in README.md: which entries are committed, and which may be truncated."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.consensus.codec import Append, AppendAck, Vote

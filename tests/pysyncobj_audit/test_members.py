@@ -1,7 +1,5 @@
 """Finding k of the audit in README.md: membership changes."""
 
-from __future__ import annotations
-
 from tests.pysyncobj_audit.scenario import Bench, require, scenario
 
 

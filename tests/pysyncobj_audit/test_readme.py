@@ -1,7 +1,5 @@
 """README.md lists exactly the scenarios that exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The decorator `scenario` creates one test for each of the two engines, and each of these tests can fail."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

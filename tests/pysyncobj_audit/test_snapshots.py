@@ -1,7 +1,5 @@
 """Finding h of the audit in README.md: snapshots that are taken, sent, damaged or late."""
 
-from __future__ import annotations
-
 import threading
 
 from coordinator.consensus.codec import Append, AppendAck, SnapshotChunk

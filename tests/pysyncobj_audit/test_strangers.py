@@ -4,8 +4,6 @@ The outsiders in these scenarios can't introduce themselves as members of the cl
 member's identity, and these scenarios do not cover certificates.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from pathlib import Path

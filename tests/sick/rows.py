@@ -4,8 +4,6 @@ Each row observes a value that the test changes from 1 to 2. A client uses only 
 that node's behaviour. An operation that a gateway lacks is None.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

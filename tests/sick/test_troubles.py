@@ -8,8 +8,6 @@ For every gateway, the test checks that
 4. the faulty node recovers by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

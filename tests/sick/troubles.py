@@ -1,7 +1,5 @@
 """The troubles that tests inflict on a node. Each lasts for the block of its context manager `strike`."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Runs simulations: `python -m tests.simulation --seeds 1000..1999`, or one with its trace: `--seed 7 --trace`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

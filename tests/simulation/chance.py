@@ -1,7 +1,5 @@
 """Makes a simulation deterministic: all randomness comes from the seed."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """Compares what clients saw with the log. Each checker returns a list of violations."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import defaultdict

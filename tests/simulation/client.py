@@ -1,7 +1,5 @@
 """Requests from clients to nodes: they take time, can be lost, and end with the process or with their timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine

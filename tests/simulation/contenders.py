@@ -1,7 +1,5 @@
 """Clients with Consul's sessions: they acquire locks, write while they hold them, and release or abandon them."""
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.state.commands import (

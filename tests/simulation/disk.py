@@ -1,7 +1,5 @@
 """A disk in memory that can lose power, fill up, fail to sync, or end the process during an operation."""
 
-from __future__ import annotations
-
 import copy
 import errno
 import random

@@ -1,7 +1,5 @@
 """The faults of a simulation, and their repair."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Records of what clients did and saw, for the checkers. Times are simulated time in seconds."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass, field
 

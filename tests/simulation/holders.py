@@ -1,7 +1,5 @@
 """Clients with sessions that own keys: they keep the sessions alive, close them or abandon them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Simulated machines, each with a persistent disk and at most one process at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

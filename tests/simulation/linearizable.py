@@ -4,8 +4,6 @@
 right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from tests.linearizability.checker import check

@@ -5,8 +5,6 @@ stored in the context of tasks and callbacks. While a life is frozen, its callba
 ended, they are dropped, as in a paused or killed process. Each life has its own clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import heapq

@@ -6,8 +6,6 @@ connection replaces the old one, from which nothing arrives later. Each end lear
 application don't. `engine.dispatch` must handle that, too.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What clients and operators do to a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.consensus.folder import FORMAT_VERSION, Identity, replace_content

@@ -4,8 +4,6 @@ The first member that applies an entry determines the content at its index; ever
 reference state machine, without crashes, snapshots and compaction, applies each entry once and keeps all history.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 No simulation has all kinds of faults, because some hide the effects of others.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator.settings.core import KIB, Limits, Timing

@@ -1,7 +1,5 @@
 """Runs the simulation of one seed: a cluster, its clients, the faults, and the final checks."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Callable

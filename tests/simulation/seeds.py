@@ -1,7 +1,5 @@
 """Runs many seeds of the simulation, and describes those that fail."""
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 The clients of the random scenarios call the nodes directly, so they form no batches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Each checker accepts correct records and reports violations."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

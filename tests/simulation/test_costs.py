@@ -1,7 +1,5 @@
 """Costs of operations, counted instead of timed: syncs, messages and entries."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator

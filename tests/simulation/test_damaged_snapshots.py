@@ -1,7 +1,5 @@
 """Snapshot files that are damaged while their member runs."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A leader is replaced while it is paused. A member that still follows it then asks it for a read and a keep-alive."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """The simulated disk."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

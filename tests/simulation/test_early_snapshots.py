@@ -1,7 +1,5 @@
 """A member takes a snapshot when writes pause, so that a restart has little to apply."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Failover after a leader's connection broke: quickly if its process has ended, never if it still works."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

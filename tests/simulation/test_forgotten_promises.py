@@ -3,8 +3,6 @@
 A member loses the end of its journal, and so forgets a term, a vote, an acknowledgement or a change of the members.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

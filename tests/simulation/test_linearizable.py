@@ -1,7 +1,5 @@
 """Converting the records of clients to operations on registers and counters, and checking these."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

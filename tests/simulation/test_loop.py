@@ -1,7 +1,5 @@
 """The event loop with simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

@@ -1,7 +1,5 @@
 """A member whose disk was replaced by an empty one has lost its votes and the entries that it acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Members that have lost part of their past: a shortened journal, and an old copy of a folder."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

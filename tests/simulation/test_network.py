@@ -1,7 +1,5 @@
 """The simulated network, as seen from each end."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Keep-alives find a working node within the TTL: the client's `Connection` on scripted links, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The oracle detects members whose entries or states differ."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

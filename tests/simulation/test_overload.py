@@ -1,7 +1,5 @@
 """While nodes are overloaded, no session of a live, connected client ends; that of a dead client does afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The client's keep-alives against real nodes, in virtual time, while its program pauses, changes nodes and crashes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

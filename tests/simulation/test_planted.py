@@ -3,8 +3,6 @@
 Each breaks one guarantee of the engine or the node, as a programming mistake would.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Whatever happens to leaders, the session of a dead client ends in bounded time, and those of live clients never."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """One cluster after the other is restored from a backup of any earlier one, and begins under the faults of its seed."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

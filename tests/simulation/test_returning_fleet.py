@@ -1,7 +1,5 @@
 """A fleet that returns slowly after a disruption loses no session, and its dead programs go soon afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

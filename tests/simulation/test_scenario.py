@@ -1,7 +1,5 @@
 """The same seed gives the same trace, in different processes and with another order of sets."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -4,8 +4,6 @@ SEED=1000 sets the first seed, SEEDS=5000 the number of seeds in the long test. 
 it.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import time

@@ -1,7 +1,5 @@
 """A stale member that is not behind holds requests with a stale wait, but no longer than their sessions allow."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable

@@ -1,7 +1,5 @@
 """What the guarantees promise about sick members, with the times."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Elections while the syncs of all members take about as long as an election timeout, or longer."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Members that start: they elect a leader at once if there is none, and leave a working one alone."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Steps, TTLs and trimming wait for measured time: never less, and in a healthy cluster not much more."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """No single wall clock is trusted, and the time recovers when all of them were wrong."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Pipelined writes of znodes share entries of the log, and keep their order when the leader changes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

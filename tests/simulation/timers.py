@@ -1,7 +1,5 @@
 """Steps of flags, TTL znodes and archived versions, and the check that the cluster ends none of their waits early."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The trace of a simulation: always hashed, printed on demand."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import TextIO

@@ -1,7 +1,5 @@
 """Wall clocks that jump, on any machine and in either direction, and the checks that the cluster's time stays right."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.chance import chance_of

@@ -1,7 +1,5 @@
 """A simulated cluster whose members can be made sick."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Clients that watch. After losing a stream they continue on another node, after the last revision that they saw."""
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.node.reads.watches import Compacted, Delivery, Filter, Snapshot

@@ -1,7 +1,5 @@
 """A simulated cluster without random faults, for tests that cause their own."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

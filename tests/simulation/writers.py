@@ -1,7 +1,5 @@
 """Clients that write and read: plain puts, counters, numbered writes, sequence keys, deletes; reads of both kinds."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import itertools

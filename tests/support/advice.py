@@ -3,8 +3,6 @@
 A message is identified by a piece of its text that no other message has.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

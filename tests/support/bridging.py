@@ -1,7 +1,5 @@
 """Runs a bridge process, and moves three services between its two registries while they call each other."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

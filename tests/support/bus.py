@@ -4,8 +4,6 @@ The simulation provides only what `coordinator.consensus.interface` specifies. W
 create situations that are rare with real elections.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial

@@ -1,7 +1,5 @@
 """Certificates for tests: created by `openssl`, or by `coordinator certs` for members and users."""
 
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

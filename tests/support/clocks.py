@@ -1,7 +1,5 @@
 """The event loops of unit tests. Their clocks don't depend on how fast or how busy the machine is."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import selectors

@@ -6,8 +6,6 @@ directory, environment and standard streams to the server, passes on signals, an
 `tests/unit/test_cli.py` and `tests/cluster/test_localcluster.py` test the real start of the commands.
 """
 
-from __future__ import annotations
-
 import array
 import importlib
 import os

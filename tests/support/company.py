@@ -1,7 +1,5 @@
 """Creates certificates like a corporate PKI: with intermediate CAs, any validity dates and key usages, and CRLs."""
 
-from __future__ import annotations
-
 import ipaddress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

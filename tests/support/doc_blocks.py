@@ -3,8 +3,6 @@
 Options, called *words*, may follow the language on a block's opening fence. CONTRIBUTING.md lists them.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """An HTTP server that reads a request and ends without an answer, like a node that is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Helpers that wait for a process to exit, and that end a forked process quickly."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import select

@@ -3,8 +3,6 @@
 The environment links to the files of the installed packages, so it needs no network and less than a second.
 """
 
-from __future__ import annotations
-
 import re
 import sysconfig
 import tomllib

@@ -1,7 +1,5 @@
 """Helpers that run the files of a guide as a reader would, and that repeat calls in the background meanwhile."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Runs gateways on a member of a `Bus`, with the real `NodeHost` but without the rest of a server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import tempfile

@@ -1,7 +1,5 @@
 """Selects the gRPC server for tests with `COORDINATOR_GRPC_HOST`, as for nodes; `front` by default."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs the import and export commands for tests. The variable `SEED` determines the random test data."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """What each package of the server and of the client may import; docs/develop/architecture.md says why."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Loopback addresses besides 127.0.0.1. Linux has all of 127.0.0.0/8, and macOS only those that root has added."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """Reads settings, grants and commands from the manual, so that tests use what a reader would copy."""
 
-from __future__ import annotations
-
 import re
 
 from scripts.environment import ROOT

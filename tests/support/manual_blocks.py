@@ -1,7 +1,5 @@
 """Finds the manual's code blocks, runs a script, and compares its output with the manual."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Simulates files in memory, including the data loss that power failures and failed syncs cause."""
 
-from __future__ import annotations
-
 import random
 
 

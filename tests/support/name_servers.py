@@ -10,8 +10,6 @@
 The namespace has its own mounts and its own network, which no packet can leave. Child processes share both.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

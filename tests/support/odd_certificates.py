@@ -1,7 +1,5 @@
 """Writes signed certificates byte by byte, because `cryptography` refuses to build many that exist in practice."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import random

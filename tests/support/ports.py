@@ -1,7 +1,5 @@
 """Ports for the servers of tests. No two test processes use the same ones."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import fcntl

@@ -3,8 +3,6 @@
 A program has its own process, arguments, environment and standard streams, as if `python` had started it.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

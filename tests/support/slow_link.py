@@ -1,7 +1,5 @@
 """A relay with a limited rate, which accepts all that it is sent at once, as a tunnel does."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import socket

@@ -1,7 +1,5 @@
 """Sources and targets of imports and bridges that require TLS, a client certificate and a login."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Prepares source code for searching its messages."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -1,7 +1,5 @@
 """Sets how many random examples tests try: all in `make test-all`, and a varying fraction in `make test`."""
 
-from __future__ import annotations
-
 import os
 
 SHARE = 1.0 if os.environ.get("THOROUGH") else 0.2

@@ -1,7 +1,5 @@
 """Waiting for conditions and for time to pass, and deadlines for calls of a node."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

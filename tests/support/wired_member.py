@@ -3,8 +3,6 @@
 It runs on the virtual clock. The user ann has rights to /a/, bob to /b/, and eve has none.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Runs in the guest: executes each script that arrives on the virtual serial port, and answers with its result."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -4,8 +4,6 @@ The guest is the operator's machine. It runs three more machines as containers o
 10.0.0.3. Its clock counts instructions, so that a slow or busy host causes no timeouts in the guest.
 """
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import hashlib

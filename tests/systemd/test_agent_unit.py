@@ -1,7 +1,5 @@
 """Runs deploy/coordinator-agent.service under a real systemd, with one node on the same guest machine's loopback."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

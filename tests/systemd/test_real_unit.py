@@ -1,7 +1,5 @@
 """The manual's commands with the real unit, a real systemd and real `ssh`; guest.py describes the machines."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

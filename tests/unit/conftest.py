@@ -1,7 +1,5 @@
 """Chooses the clock of each asynchronous unit test."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The crash benchmark times each program's removal from its own kill, and rejects the removal of a live program."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

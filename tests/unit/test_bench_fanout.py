@@ -1,7 +1,5 @@
 """The benchmark of watches fails when a watcher misses a change, or sees one twice or out of order."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.comparison.fanout import Delivery

@@ -1,7 +1,5 @@
 """Tests how the outage benchmark measures the longest gap between writes."""
 
-from __future__ import annotations
-
 from benchmarks.comparison.outage import longest_gap_s
 
 

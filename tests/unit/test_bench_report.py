@@ -1,7 +1,5 @@
 """The summary of the benchmark's samples."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests how the disk benchmark delays the fsyncs of one process, and measures the time until writes are fast again."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

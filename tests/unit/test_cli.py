@@ -1,7 +1,5 @@
 """`coordinator serve` on the command line, with valid and invalid settings."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

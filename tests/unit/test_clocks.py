@@ -1,7 +1,5 @@
 """The clocks of unit tests don't let timeouts expire merely because the machine is slow."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

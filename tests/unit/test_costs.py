@@ -1,7 +1,5 @@
 """Costs on one member, counted instead of timed: messages, encodings and bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import tracemalloc

@@ -1,7 +1,5 @@
 """The hierarchy of exceptions, and their status codes."""
 
-from __future__ import annotations
-
 import grpc
 
 from coordinator.errors import (

@@ -1,7 +1,5 @@
 """A connection that is closed because of a limit is logged, in every protocol, and not too often."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from coordinator.naming import ADDRESS_LENGTH_MAX, check_name, split_address

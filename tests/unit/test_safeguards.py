@@ -1,7 +1,5 @@
 """Each row in the table of safeguards is complete, and names tests, metrics and log lines that exist."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

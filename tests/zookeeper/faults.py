@@ -1,7 +1,5 @@
 """Kills and pauses the nodes of a cluster while ZooKeeper's clients work with it."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """Encodes requests of ZooKeeper's protocol, for tests that control every byte."""
 
-from __future__ import annotations
-
 import struct
 
 from coordinator.gateways.zookeeper.protocol import Op

@@ -1,7 +1,5 @@
 """`coordinator import-zookeeper` and `export-zookeeper`, with a real ZooKeeper that has awkward data."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """The recipes of kazoo keep their guarantees while nodes are killed and paused."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import itertools

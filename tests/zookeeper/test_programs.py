@@ -1,7 +1,5 @@
 """Curator, zkCli, Kafka, and the clients for Go and Node, unmodified, while nodes are killed and paused."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

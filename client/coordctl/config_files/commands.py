@@ -5,8 +5,6 @@ if it finds a link to a folder, because links are not followed and the missing f
 single values and running rollouts as left out.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

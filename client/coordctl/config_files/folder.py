@@ -1,7 +1,5 @@
 """Finds, reads and writes the files in a folder of settings."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Collection, Sequence

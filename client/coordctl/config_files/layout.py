@@ -11,8 +11,6 @@ ambiguous name is not enough for `--prune` to delete documents of `orders`.
 In the other direction, `config pull` percent-encodes characters that don't belong in the name of a file.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Reads the configuration that is stored in a cluster, as far as the user's permissions allow."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import NoReturn

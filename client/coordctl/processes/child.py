@@ -11,8 +11,6 @@ daemon that starts within about 0.1 s of the signal, coordctl can't tell which c
 started before the signal if the command dies of the signal, and as started after it otherwise.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import signal

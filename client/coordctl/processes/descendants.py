@@ -1,7 +1,5 @@
 """Finds and signals the processes that a command has started: its descendants on Linux, else its process group."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

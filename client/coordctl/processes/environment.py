@@ -3,8 +3,6 @@
 coordctl and Python set some variables for their own use, and those commands should not inherit them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 

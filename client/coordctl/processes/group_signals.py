@@ -9,8 +9,6 @@ Linux signals the newest member of a group first, so `cat` has the signal before
 Python process, so that a signal to all processes named `python` does not reach it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

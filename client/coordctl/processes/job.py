@@ -1,7 +1,5 @@
 """A job: a command and all processes that it starts. A keeper process (`keeper.py`) ends them if coordctl dies."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

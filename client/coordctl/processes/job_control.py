@@ -5,8 +5,6 @@ coordctl on its own, the command's group moves to the foreground at once. If coo
 which needs the terminal too, the command only gets the terminal when it tries to use it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -9,8 +9,6 @@ the arguments of `_start`. The keeper sends pairs of an event name and a number,
 a signal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

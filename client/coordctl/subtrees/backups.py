@@ -3,8 +3,6 @@
 A backup contains the keys as of the last compaction, followed by all later changes.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, Protocol

@@ -1,7 +1,5 @@
 """The commands `export`, `import`, `cp`, `mv` and `diff`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

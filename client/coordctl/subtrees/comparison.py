@@ -1,7 +1,5 @@
 """Compares two sets of keys and folders, each read from a cluster or a file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from coordinator_common.subtrees.items import HIDDEN, NO_ZNODE, Item, ZnodeDetails

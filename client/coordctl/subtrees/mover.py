@@ -4,8 +4,6 @@ Every page is safe to repeat, and items that the cluster already has are not wri
 for any reason, the next run continues where it ended.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Collects all key writes and deletes of a command, checks them in a dry run, and then applies them."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """Reports the progress of a command, the changes that it made, and the changes that it left undone."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import Counter

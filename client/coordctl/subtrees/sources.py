@@ -1,7 +1,5 @@
 """The sources of items (keys and folders): a cluster at a revision, an export, or a backup."""
 
-from __future__ import annotations
-
 import io
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """Copies or moves keys and folders from a cluster or a file to a destination in a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 

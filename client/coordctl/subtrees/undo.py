@@ -1,7 +1,5 @@
 """The command `coordctl undo`."""
 
-from __future__ import annotations
-
 import sqlite3
 from hashlib import sha256
 from itertools import chain, islice

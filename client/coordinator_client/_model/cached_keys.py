@@ -1,7 +1,5 @@
 """The keys of a cache in memory, and their changes. Does no input or output."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The types that describe publish/subscribe channels and their messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ A condition on a prefix or span (a range of keys) must be met by every key in it
 the revisions and the session count as 0, and a condition on the value is not met.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, NoReturn
 

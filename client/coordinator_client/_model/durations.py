@@ -1,7 +1,5 @@
 """Lets a duration argument be passed under two names: `ttl_s`, and the former name without the unit, `ttl`."""
 
-from __future__ import annotations
-
 import functools
 import operator
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Says what to write instead of a name that a user has guessed, often from another library. See `hints`."""
 
-from __future__ import annotations
-
 import difflib
 import inspect
 from collections.abc import Callable

@@ -19,8 +19,6 @@ is scheduled, and the others, called its followers, share its schedule. The grou
 event, such as a failed stream or a removed session.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import deque

@@ -1,7 +1,5 @@
 """The operations of a transaction, which are passed to `Txn.then` and `Txn.otherwise`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Protocol

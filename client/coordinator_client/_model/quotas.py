@@ -1,7 +1,5 @@
 """The types for quotas and usage, and the API methods that return them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 

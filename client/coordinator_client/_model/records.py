@@ -1,7 +1,5 @@
 """The types for sessions, members and accounts. Import them from `values`, which loads this module lazily."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Logs a warning if a program creates an object, such as a service's registration, and forgets to open it."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from typing import Protocol

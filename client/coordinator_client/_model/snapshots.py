@@ -1,7 +1,5 @@
 """Writes a snapshot from a member to a temporary file, verifies it, and then renames it."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from pathlib import Path

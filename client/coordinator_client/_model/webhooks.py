@@ -1,7 +1,5 @@
 """The types for webhooks, and the API methods that manage them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 

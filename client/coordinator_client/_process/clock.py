@@ -4,8 +4,6 @@ A program is paused while its event loop is blocked, while another thread holds 
 its timers are overdue, although the awaited answers may have arrived and only need to be read.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 import time

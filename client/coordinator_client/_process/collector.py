@@ -7,8 +7,6 @@ callback written in Python, a signal handler could run, and the collector would 
 each callback with the phase, `start` or `stop`, and a new dictionary, `info`.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import gc

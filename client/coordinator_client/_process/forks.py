@@ -10,8 +10,6 @@ Python's hooks. So every public method and property of the client's objects firs
 does not inherit (see `Checked`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -17,8 +17,6 @@ With gevent, gRPC has to wait in gevent's own thread pool. Otherwise one greenle
 others.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import platform

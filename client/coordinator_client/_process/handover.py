@@ -9,8 +9,6 @@ as the lock of an import or of a log handler. So the caller itself emits the wor
 validation functions that the program has passed.
 """
 
-from __future__ import annotations
-
 # gevent and eventlet replace the functions of `_thread`, perhaps after this import. So they are looked up at each use.
 import _thread
 import atexit

@@ -1,7 +1,5 @@
 """Keeps the clients of a test away from the developer's own clusters. Only the plugin for pytest turns this on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 collecting = False

@@ -4,8 +4,6 @@ A thread of its own passes the lines to `logging`, which takes locks and runs co
 an outage can afford neither, because it often holds a lock or keeps sessions alive.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import logging

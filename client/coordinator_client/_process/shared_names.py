@@ -1,7 +1,5 @@
 """A set of names that a process shares with the processes that it forks."""
 
-from __future__ import annotations
-
 import hashlib
 import mmap
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ A program may use them without `coordinator_client.tracing`. This module imports
 nothing unless the program has loaded it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

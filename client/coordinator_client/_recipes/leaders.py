@@ -1,7 +1,5 @@
 """Finds the leader of an election from its keys: the leader is the candidate whose key was created first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -10,8 +10,6 @@ other contender uses. Contenders are ordered by the revisions at which their key
 revision is also its fence (fencing token). docs/reference/keys.md specifies all this.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import socket

@@ -9,8 +9,6 @@ A claim reserves an item for one program. The numbers have ten digits, and the c
 with `sequence`). So the keys sort in the order of the queue.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

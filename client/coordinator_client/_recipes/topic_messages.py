@@ -4,8 +4,6 @@ The numbers have ten digits, and the cluster assigns them in sequence (`put` wit
 order of the messages.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Says why a service has no instance to call. Only what the client already knows is used, so this costs no request."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ The rule has its own module so that the methods of `ServiceView` can use it as a
 `balancing.py`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator_client.errors import InvalidArgument

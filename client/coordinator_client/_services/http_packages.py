@@ -4,8 +4,6 @@ A client accepts only the responses of its own package, and its program catches 
 balanced transport takes all classes from the package of the request that it is sending.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import sys

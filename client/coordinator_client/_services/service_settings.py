@@ -7,8 +7,6 @@ The settings list the service's proxies, which callers use in place of its insta
 A write preserves any fields that this version of the client does not know.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

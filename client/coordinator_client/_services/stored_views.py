@@ -10,8 +10,6 @@ set, a view opens from the file only after trying every endpoint, in at least th
 refuse, and up to 2 s (40 % of the client's timeout) for each silent one. Further views wait 1 s.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

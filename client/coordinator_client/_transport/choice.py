@@ -1,7 +1,5 @@
 """Which transport a client uses."""
 
-from __future__ import annotations
-
 import os
 
 from coordinator_client.errors import InvalidArgument

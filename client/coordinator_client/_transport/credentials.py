@@ -4,8 +4,6 @@ Logins are stored in one file per operating-system user, which only that user ca
 endpoints for which it was issued. So a token is never sent to another cluster.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

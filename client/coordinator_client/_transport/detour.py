@@ -1,7 +1,5 @@
 """Leads one call, watch or subscription past the nodes that have no room for it. Does no input or output."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from coordinator_client._transport.failures import Failure

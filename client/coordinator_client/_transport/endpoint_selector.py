@@ -9,8 +9,6 @@ endpoints.
 A probe is a test call that shows whether a failed endpoint works again.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ A numbered write carries a sequence number within a session of the client, the r
 result of each number, so a write that is sent again under the same number is applied only once.
 """
 
-from __future__ import annotations
-
 import enum
 import random
 from collections.abc import Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ the node. So streams and PINGs leave this time out when they wait for a silent n
 client has one endpoint, because another node may answer within the caller's timeout, which is never extended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from coordinator_common.http2.flow_control import LARGE_BYTES

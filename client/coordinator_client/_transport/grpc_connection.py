@@ -4,8 +4,6 @@ Each call has a `Receiver`, an object with callbacks for the call's events. A de
 passed to a receiver. The owner of a connection is the object that holds its socket.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

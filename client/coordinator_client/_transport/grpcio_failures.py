@@ -1,7 +1,5 @@
 """Converts the errors of grpcio, which tells only in their texts whether a call was sent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The interface of both transports, the client's own HTTP/2 and grpcio: streams of encoded messages."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from coordinator_client._transport.failures import Failure

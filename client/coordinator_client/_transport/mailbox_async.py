@@ -1,7 +1,5 @@
 """The asyncio client's queue and mutex. They must be cheap, because an idle client uses little else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

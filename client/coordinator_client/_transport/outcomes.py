@@ -1,7 +1,5 @@
 """What headers, trailers and resets say about the outcome of a call (gRPC over HTTP/2, "Responses" and "Errors")."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib

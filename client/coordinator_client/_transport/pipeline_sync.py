@@ -3,8 +3,6 @@
 A pipeline is one gRPC stream that carries many unary calls.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -13,8 +13,6 @@ Nodes also tell the clients which members are Raft learners. Clients prefer lear
 voters more time for writes. A client without a session only hears of new learners when a watch starts.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from itertools import chain, zip_longest

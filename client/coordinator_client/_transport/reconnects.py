@@ -5,8 +5,6 @@ client uses them. When all endpoints have failed, a new connection to the same e
 connection gets twice the timeout of the previous one, as the network may be slow.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

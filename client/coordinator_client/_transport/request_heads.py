@@ -1,7 +1,5 @@
 """Header blocks of calls, each encoded once for all calls with the same headers."""
 
-from __future__ import annotations
-
 import math
 
 from coordinator_client._transport.interface import Metadata

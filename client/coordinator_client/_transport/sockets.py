@@ -1,7 +1,5 @@
 """Connects sockets to nodes, and says why a connection could not be made or was lost."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

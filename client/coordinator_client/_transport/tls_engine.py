@@ -4,8 +4,6 @@ Only one thread at a time may use an OpenSSL object. So the encryption is separa
 lock that is not held while a thread waits for the socket.
 """
 
-from __future__ import annotations
-
 import ssl
 
 READ_SIZE_BYTES = 256 * 1024

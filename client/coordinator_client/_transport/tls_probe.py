@@ -5,8 +5,6 @@ certificate, or it is stopping. Trying again helps only in the last case. To tel
 connections to the node, without gRPC.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

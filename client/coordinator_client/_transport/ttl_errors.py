@@ -1,7 +1,5 @@
 """Rewords the cluster's refusals of a TTL, which name fields in milliseconds, for arguments in seconds."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

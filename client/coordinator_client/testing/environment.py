@@ -1,7 +1,5 @@
 """Finds the developer's own clusters, and points the environment at the nodes of a test instead."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

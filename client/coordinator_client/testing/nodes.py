@@ -1,7 +1,5 @@
 """Runs nodes in their own processes, on free ports of this machine, with their data in a given folder."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import os

@@ -8,8 +8,6 @@ inspected in order to warn about problems. As in etcd, every certificate in a CA
 A parameter named `shown` holds the certificates that a program presents in a handshake, with its own certificate first.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import time

@@ -4,8 +4,6 @@ A program may refuse a new certificate of its own, but never a change of its CAs
 key was stolen. So if the files can't be used together, the program still takes the `readable_authorities`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

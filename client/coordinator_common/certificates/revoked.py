@@ -5,8 +5,6 @@ certificate would not be safe. Anyone can turn a certificate's ECDSA signature i
 changes the hash and would evade the revocation.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Container

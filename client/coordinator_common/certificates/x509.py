@@ -5,8 +5,6 @@ This parser exists because `ssl` describes only a peer's own certificate, and no
 MiB of memory.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

@@ -6,8 +6,6 @@ expects. An entry is one property of one source, such as a YAML file. A step is 
 entry and the number of its steps that have been consumed so far.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Compares two states of an application's configuration keys."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterator, Mapping
 

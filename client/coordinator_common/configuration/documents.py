@@ -3,8 +3,6 @@
 A property has a name such as `server.hosts[0].port`, as in Spring. An empty list or mapping is a property of its own.
 """
 
-from __future__ import annotations
-
 import datetime
 import io
 import re

@@ -10,8 +10,6 @@
 In names, the characters `%`, `/`, `@` and `+` are percent-encoded.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """Merges a program's configuration sources, and replaces `${…}` placeholders in the values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any

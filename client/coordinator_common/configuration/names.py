@@ -1,7 +1,5 @@
 """Parses property names such as `server.hosts[0].port` into steps (levels), and tells which spellings are equal."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable

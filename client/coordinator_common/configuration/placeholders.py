@@ -1,7 +1,5 @@
 """Replaces placeholders such as `${server.port}` and `${server.port:8080}` by the values of properties."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

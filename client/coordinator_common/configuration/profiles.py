@@ -3,8 +3,6 @@
 A part is one section of a configuration document. In YAML, `---` separates the parts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The report in which a running program says which version of its configuration it uses."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """Checks configuration documents before they are stored, for errors and for surprises such as overridden values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

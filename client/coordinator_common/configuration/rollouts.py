@@ -5,8 +5,6 @@ decides by itself whether to use the next version. When the rollout is finished,
 and the `+next` key is deleted.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field

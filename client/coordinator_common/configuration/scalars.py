@@ -4,8 +4,6 @@ Each reader takes a parsed value and its original text in the document. If a rea
 returns the value unchanged, for later validation (by msgspec or pydantic) to accept or refuse.
 """
 
-from __future__ import annotations
-
 import datetime
 import enum
 import json

@@ -3,8 +3,6 @@
 Shapes guide the conversion of configuration documents to a program's settings class.
 """
 
-from __future__ import annotations
-
 import collections.abc
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """Finds the configuration documents that apply to a program, and orders them by precedence."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace

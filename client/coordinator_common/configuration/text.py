@@ -1,7 +1,5 @@
 """Decodes a text file, whichever encoding and line ends an editor has saved it with."""
 
-from __future__ import annotations
-
 import codecs
 import re
 

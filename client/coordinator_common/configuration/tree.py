@@ -1,7 +1,5 @@
 """Merges flat configuration properties from several sources into one tree, without a settings class as a guide."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Converts a program's merged documents into its settings type: a dataclass, a msgspec Struct or a pydantic model."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Type aliases for the values in configuration documents, and limits on the size of these documents."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import NamedTuple

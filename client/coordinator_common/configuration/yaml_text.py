@@ -4,8 +4,6 @@ A few YAML aliases can expand to billions of values. This module therefore build
 events, and checks their size and depth as it goes.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Reads which CAs (authorities) the members trust and use, which shows how far the replacement of a CA has come."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from coordinator_common.diagnosis.facts import Certificate, Vitals

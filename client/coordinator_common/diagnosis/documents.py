@@ -4,8 +4,6 @@ Its findings are never more than an `info`: a team's wrong document is no fault 
 who operate it.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

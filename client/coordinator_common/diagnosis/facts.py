@@ -3,8 +3,6 @@
 `ExamineResponse` in cluster.proto has the same fields, and describes them. Each field has protobuf's default value.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 FULL_SHARE = 0.9

@@ -3,8 +3,6 @@
 A shortage is reported in the node's log and by `coordctl doctor`.
 """
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

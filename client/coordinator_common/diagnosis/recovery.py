@@ -3,8 +3,6 @@
 `coordctl doctor`, the nodes and other commands give this advice if they haven't read every copy themselves.
 """
 
-from __future__ import annotations
-
 FURTHER = "DATA_DIR... BACKUP..."
 """A placeholder in the advice for the paths that only the operator knows."""
 

@@ -1,7 +1,5 @@
 """Decodes the reply to the gRPC call `Examine`, which reports the state of the cluster."""
 
-from __future__ import annotations
-
 import msgspec
 from google.protobuf.json_format import MessageToDict
 

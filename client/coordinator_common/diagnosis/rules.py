@@ -3,8 +3,6 @@
 The docstrings of the functions in `CHECKS` are their descriptions in docs/operate/monitoring.md.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

@@ -3,8 +3,6 @@
 The member's log and `coordctl doctor` use the same texts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Reads JSON that a person may have written. It refuses input on which parsers disagree, such as duplicate keys."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -6,8 +6,6 @@ The content always goes into a new file, which takes the place of any existing f
 could expose the content: that file may have wider permissions, or be open in another user's process.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import glob

@@ -4,8 +4,6 @@ The hash is the same as in flagd: murmur3 of the flag's name and the user's id, 
 that is imported from flagd, or exported, gives its users the same variants as before.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -3,8 +3,6 @@
 The format is flagd's format for a flag, extended by a rollout.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal

@@ -1,7 +1,5 @@
 """Evaluates a flag for a user."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

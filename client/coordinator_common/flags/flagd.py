@@ -1,7 +1,5 @@
 """Reads and writes files of flagd (https://flagd.dev/reference/flag-definitions)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction

@@ -17,8 +17,6 @@ in `then`, the steps with which it was written. A rollout that never had steps, 
 schedule, so every definition sets its percentage. A direct write of the key erases the record; see `overruled`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ has an on variant. Repeating a switch writes nothing. `flag import` replaces the
 and switched off during the import.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from msgspec.structs import replace

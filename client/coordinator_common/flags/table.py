@@ -9,8 +9,6 @@ If it loads all flags later, as after a start from `keep_in` or a compaction, an
 saw it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 

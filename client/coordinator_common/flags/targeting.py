@@ -11,8 +11,6 @@ arguments. The budget is therefore charged for each operation, and once for the 
 charged when the rule is built, an attribute when it is read, and a computed list or string when it is created.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Records when each flag was last evaluated, as a timestamp that clients and nodes write to a separate key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 

@@ -4,8 +4,6 @@ Attributes may be any value of JSON. Other values that Python programs may pass,
 converted to their JSON equivalent.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import re

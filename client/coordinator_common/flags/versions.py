@@ -1,7 +1,5 @@
 """Compares versions as Semantic Versioning 2.0 orders them (https://semver.org)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache

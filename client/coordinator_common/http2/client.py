@@ -1,7 +1,5 @@
 """The client's end of a connection. Section numbers refer to RFC 9113, unless another RFC is named."""
 
-from __future__ import annotations
-
 from coordinator_common.http2.connection import JOINED_SIZE_BYTES_MAX, Connection, Stream
 from coordinator_common.http2.errors import (
     ConnectionFailure,

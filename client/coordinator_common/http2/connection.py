@@ -3,8 +3,6 @@
 `server` and `client` add how streams begin and end. Section numbers refer to RFC 9113, unless another RFC is named.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import Callable

@@ -8,8 +8,6 @@ Http2Error
 └── HeaderListTooLarge   more fields than our limits allow; ends the stream (section 10.5.1)
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from coordinator_common.pickling import PicklableError

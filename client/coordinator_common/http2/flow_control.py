@@ -1,7 +1,5 @@
 """Flow control of the data that the peer sends on a connection, over all its streams (RFC 9113, section 5.2)."""
 
-from __future__ import annotations
-
 from coordinator_common.http2.errors import ConnectionFailure, ErrorCode
 
 LARGE_BYTES = 8 * 1024

@@ -1,7 +1,5 @@
 """Constants and encoding of HTTP/2 frames (RFC 9113, sections 4, 6 and 11)."""
 
-from __future__ import annotations
-
 from struct import Struct
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

@@ -7,8 +7,6 @@ doesn't use Huffman coding either. That would save only a few dozen bytes per bl
 take longer than all other work on the headers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hpack import HPACKDecodingError

@@ -1,7 +1,5 @@
 """Decodes, validates and caches HTTP/2 header blocks (RFC 9113, sections 8.2 and 8.3)."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Limits of a connection, the leaky buckets that enforce rates, and counters of the peers' protocol violations."""
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator_common.http2.errors import ConnectionFailure, ErrorCode

@@ -1,7 +1,5 @@
 """Reads and frames gRPC messages. Each has a prefix with a flag and a length, and DATA frames may split it anywhere."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 

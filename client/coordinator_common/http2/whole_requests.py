@@ -1,7 +1,5 @@
 """Finds the small, complete requests with which a client's input begins, so that a server can read them together."""
 
-from __future__ import annotations
-
 from coordinator_common.http2.frames import (
     DATA,
     END_HEADERS,

@@ -4,8 +4,6 @@ Any client can store an invalid definition, so each error has a message that is 
 applies the same validation when a program declares a check.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any

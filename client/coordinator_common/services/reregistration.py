@@ -9,8 +9,6 @@ register, in the server and in the client library. A caller only has to tell whi
 to read and write the keys. coordinator/catalog/DESIGN.md has the reasons.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import pairwise

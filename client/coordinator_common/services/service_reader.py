@@ -5,8 +5,6 @@ Any client may write these keys, with any value. An invalid definition defines n
 raises an exception.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol, TypedDict
 

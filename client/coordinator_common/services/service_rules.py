@@ -8,8 +8,6 @@ Names, ids, tags and metadata are stored in a *portable* form, which every relea
 DNS. If the original form differs from the portable form, it is stored as well, in the field `full` of the definition.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import re

@@ -1,7 +1,5 @@
 """Reads the output of `consul kv export` and `etcdctl get -w json`. Functions raise ValueError."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The two formats in which keys are exported and imported: JSON lines, and CSV for spreadsheets."""
 
-from __future__ import annotations
-
 import base64
 import csv
 import io

@@ -5,8 +5,6 @@ children are ZooKeeper znodes, the folder also has their parent znode's ACL, whi
 the children.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

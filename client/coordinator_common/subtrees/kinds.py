@@ -4,8 +4,6 @@
 that they can leave a key out instead of being refused.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Converts keys and folders (`Item`) to and from the protobuf messages of the service `coordinator.v1.Subtrees`."""
 
-from __future__ import annotations
-
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.subtrees.items import Item, decode_details, encode_details
 

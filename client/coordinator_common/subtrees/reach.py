@@ -3,8 +3,6 @@
 Both `coordctl` and the HTTP API use this module.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator_common.subtrees.items import Item

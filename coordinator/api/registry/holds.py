@@ -1,7 +1,5 @@
 """The method `Hold` of `coordinator.v1.Registry`: a registration that lasts as long as its call stays open."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 from coordinator.api import render

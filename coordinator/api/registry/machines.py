@@ -1,7 +1,5 @@
 """The methods of `coordinator.v1.Registry` that concern a whole machine with all its instances."""
 
-from __future__ import annotations
-
 from bisect import insort
 
 from coordinator.api import render

@@ -1,7 +1,5 @@
 """Converts between the messages of `coordinator.v1.Registry` and the definitions and instances of the catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The methods List, Watch and Follow of `coordinator.v1.Registry`, answered from the catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
 from itertools import chain, islice

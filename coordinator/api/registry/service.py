@@ -1,7 +1,5 @@
 """The service `coordinator.v1.Registry`: registers, changes, lists and watches instances."""
 
-from __future__ import annotations
-
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache

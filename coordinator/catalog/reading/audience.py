@@ -4,8 +4,6 @@ A service may publish proxies, such as load balancers, which callers then use in
 must still get the instances, or it would forward each request to itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 

@@ -5,8 +5,6 @@ last departure was a failure, or if most of its recent departures were. docs/ref
 the exact rule. The rule depends only on the changes of keys, so all members come to the same result.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Sequence
 from typing import Annotated, Literal, NamedTuple

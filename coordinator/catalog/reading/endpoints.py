@@ -13,8 +13,6 @@ A follower has no queue, only the names of the services that have changed. So a 
 All followers with the same filter get the same `EndpointList`, which caches its encodings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from bisect import bisect_left

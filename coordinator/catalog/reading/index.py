@@ -4,8 +4,6 @@ An instance has a *definition* key, a *state* key, and a key for the result of e
 a service may list *proxies*, such as load balancers, which callers use in place of the instances.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import dataclass, field

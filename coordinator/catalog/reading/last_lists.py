@@ -6,8 +6,6 @@ The member then ends the stream soon. The other members may still form a majorit
 must go on looking for a member that is up to date.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 Call `catch_up` before listing, so that the catalog is as fresh as the request demands.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

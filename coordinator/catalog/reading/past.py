@@ -5,8 +5,6 @@ result of each health check. A *run* is the life of a program from its start to 
 register several times.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from heapq import merge
 from itertools import chain, islice, pairwise

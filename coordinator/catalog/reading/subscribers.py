@@ -11,8 +11,6 @@ A member remembers 50,000 pairs of client and service. Its report may take 3 s, 
 `peer_frame_size_bytes_max`. Beyond any of these limits, the answer names the member as incomplete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections import Counter, OrderedDict

@@ -4,8 +4,6 @@ Each subscription has a queue of its own. A subscription that falls too far behi
 the present instances, so a slow subscriber takes a bounded amount of memory, and does not affect others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Hashable, Iterable, Mapping

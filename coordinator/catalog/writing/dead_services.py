@@ -10,8 +10,6 @@ The records and the cursor need only plain keys and transactions. So they also w
 releases, even if one of those members is the leader.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import islice, takewhile
 

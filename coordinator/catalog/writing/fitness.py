@@ -10,8 +10,6 @@ The guard runs in a job that pauses after a certain amount of work. One *unit of
 session.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from itertools import islice

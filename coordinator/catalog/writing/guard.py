@@ -25,8 +25,6 @@ The guard decides in a `Job`: a generator that yields how much work it has done,
 *unit of work* is the cost of looking at one session.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections import Counter, deque

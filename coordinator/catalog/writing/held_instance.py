@@ -10,8 +10,6 @@ remember its id. A call that merely continues a run writes nothing. Even after t
 the id again, and so recognise which versions of the keys in history belong to its run.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 from itertools import islice

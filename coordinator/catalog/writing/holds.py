@@ -15,8 +15,6 @@ attachment again, which cancels any disconnect grace that has just begun. So an 
 of its program is open.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ The metadata of a session says what the session is for. The functions here neith
 metadata differs from their argument `metadata`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Mapping

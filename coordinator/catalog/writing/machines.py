@@ -6,8 +6,6 @@ status of instances to `draining`, so that clients stop using them. It writes no
 the rights of its caller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import re

@@ -10,8 +10,6 @@ A *run* is the life of a program from its start to its end. If a run loses its s
 gets its former state back, while a restarted program begins with a new state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -11,8 +11,6 @@ RequestError. The argument `request` gives a write a unique id, so that the writ
 sent again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 

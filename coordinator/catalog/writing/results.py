@@ -4,8 +4,6 @@ A result that still applies is *moved*: it is written again under the session of
 longer applies is deleted. `reregistration.result_changes` decides which is which.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection
 

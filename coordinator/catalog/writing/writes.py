@@ -5,8 +5,6 @@ Some of these writes are optimistic: they read keys first, and are repeated if t
 An instance has a *definition* key with its address and other fields, and a *state* key with its status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

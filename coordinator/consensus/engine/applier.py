@@ -1,7 +1,5 @@
 """Applies committed entries to the application (the state machine), in order and each exactly once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator.consensus.engine.core import Core

@@ -10,8 +10,6 @@ failure, the member must also complete a linearizable read, which proves that it
 before it started. Until then, it counts toward no quorum, except in a cluster of two.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

@@ -7,8 +7,6 @@ state under typed names, and has methods for the operations that the rest of thi
 `check_release` requires.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from pathlib import Path

@@ -11,8 +11,6 @@ After a sync that took longer than `DISK_SLOW_S`, the loop does not block again 
 while. So in a series of slow syncs, only the first one can delay the loop.
 """
 
-from __future__ import annotations
-
 from coordinator.thresholds import DISK_FAST_S, DISK_SLOW_S
 
 FRAME_SIZE_BYTES_MAX = 16_384

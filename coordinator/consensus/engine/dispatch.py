@@ -5,8 +5,6 @@ module first checks each message's sender, its term, and how it fits this member
 receives messages that it handles correctly.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Protocol

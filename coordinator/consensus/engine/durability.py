@@ -5,8 +5,6 @@ fsync runs at a time, and covers everything appended before it started. It runs 
 fast (`disk_speed.py`), the event loop blocks until the fsync returns, but never for long.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

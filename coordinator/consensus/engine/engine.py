@@ -1,7 +1,5 @@
 """The consensus engine of one member: its public interface, its start and its stop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

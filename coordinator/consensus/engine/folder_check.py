@@ -4,8 +4,6 @@ Such a member has forgotten its votes and its log. Each data folder has a random
 message of each connection. Members of earlier releases send no id, and are accepted without this check.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -7,8 +7,6 @@ therefore arrives before the reply to any read, and before any snapshot. The fol
 unchanged. Members of earlier releases ignore the messages of this module, which are called notices.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import secrets

@@ -4,8 +4,6 @@ The target first receives the whole log, then it is asked to start an election a
 so that the target's log remains complete, and no voter refuses the target because of its log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterable

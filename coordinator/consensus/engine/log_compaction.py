@@ -10,8 +10,6 @@ At a restart, applying entries is several times slower than loading a snapshot. 
 stopping, takes a snapshot early if a restart would have many entries to apply.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """Membership changes on the leader, one at a time (Ongaro 2014, chapter 4)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

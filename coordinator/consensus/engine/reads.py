@@ -9,8 +9,6 @@ If the follower and the leader form a quorum, the follower's request itself conf
 needed (DESIGN.md, "Confirming the leader").
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -7,8 +7,6 @@ The engine does its work in *passes*. A pass runs after the messages and calls o
 handled. It runs elections, commits and applies entries, replicates new entries, and starts a sync of the journal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ election, a new connection or a rejection, the leader does not know up to which 
 *probes* the follower: it sends one message at a time until it finds the last matching entry.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ sync with the time that the followers take to commit the entry without the leade
 all disks are slow, or if no quorum can commit without its disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 A pass is one round of the engine's work, such as committing, applying and replicating; see `replica.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

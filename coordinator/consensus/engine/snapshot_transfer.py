@@ -6,8 +6,6 @@ refuses the file, as it does when the file is damaged, the leader checks its own
 anything again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

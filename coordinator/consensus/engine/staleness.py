@@ -10,8 +10,6 @@ measurement until a linearizable read has completed within an election timeout, 
 promptly again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from typing import NamedTuple

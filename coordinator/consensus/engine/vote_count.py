@@ -5,8 +5,6 @@ again. So a candidate that needs more than one vote besides its own asks its vot
 majority. DESIGN.md has the proof, under "Forgotten votes".
 """
 
-from __future__ import annotations
-
 from coordinator.consensus.codec import Send
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Role

@@ -13,8 +13,6 @@ leave the room that the node needs. Files that are dated in the future stay unti
 node's clock may be behind.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -5,8 +5,6 @@ Each node has its own schedule, so the other nodes go on taking backups when one
 After a failure, the node logs what to do, and tries again within five minutes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

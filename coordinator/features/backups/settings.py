@@ -1,7 +1,5 @@
 """The settings of scheduled backups."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ A thread would compete with the event loop for the interpreter. The node's worke
 meant for users' short jobs, and have less memory than a large state needs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """The endpoints for changes of configuration: history, differences, rollback, and gradual rollouts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby, islice
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Validates a configuration document before it is written, as `coordctl config put` does."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

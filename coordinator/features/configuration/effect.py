@@ -12,8 +12,6 @@ The report and the fault of one program have unrelated keys, and programs often 
 with the same name, profiles and label are counted as a group, in which each refusal accounts for one outdated report.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field

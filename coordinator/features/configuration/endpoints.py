@@ -1,7 +1,5 @@
 """The endpoints of the HTTP API for configuration. To change a document, a client writes its key."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, cast
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Serves application configuration through the HTTP API and through a Spring Cloud Config compatible API."""
 
-from __future__ import annotations
-
 from coordinator.features.configuration.changes import CHANGES
 from coordinator.features.configuration.checking import CHECKING
 from coordinator.features.configuration.effect import Effects

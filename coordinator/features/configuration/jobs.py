@@ -4,8 +4,6 @@ A job is a function that takes only bytes and plain values, so that it can run i
 decides whether it runs there or on the event loop.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from functools import wraps

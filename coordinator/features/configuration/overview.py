@@ -1,7 +1,5 @@
 """The table of all configured applications, with the problems of each that need an operator's attention."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 

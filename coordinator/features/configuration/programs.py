@@ -1,7 +1,5 @@
 """Lists the running programs with the version of the configuration that each reports to be using."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Reads configuration documents from this member's state, and runs the parsing and merging jobs of `jobs.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass

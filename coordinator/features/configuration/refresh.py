@@ -16,8 +16,6 @@ Up to a third of a service's instances are refreshed at a time. The next one fol
 or if it needed no refresh.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Iterable, Iterator

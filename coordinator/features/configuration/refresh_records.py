@@ -1,7 +1,5 @@
 """The keys in which the leader records which version of its configuration each Spring program has loaded."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from coordinator.catalog.instances import Instance, portable_service

@@ -1,7 +1,5 @@
 """The settings of refresh requests to Spring programs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator.settings.fields import Section, networks

@@ -4,8 +4,6 @@ Callers with the same parameters share one merge. So large merges that one user 
 others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ A label exists for each application separately. Labels of the shared documents (
 an application that has no keys of its own. One request may name 200 combinations of applications, profiles and labels.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

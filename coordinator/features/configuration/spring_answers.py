@@ -1,7 +1,5 @@
 """Builds the response bodies for Spring programs. These functions may run in a worker process; see `jobs.py`."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -21,8 +21,6 @@ Values of conditional parts are in sources such as `orders (parts for profiles)`
 than `kubernetes` is deleted, running programs keep its values until they restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby

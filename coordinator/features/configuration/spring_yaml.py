@@ -1,7 +1,5 @@
 """Writes YAML as Spring reads it."""
 
-from __future__ import annotations
-
 import yaml
 
 from coordinator_common.configuration.yaml_text import scalar

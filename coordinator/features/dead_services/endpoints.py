@@ -1,7 +1,5 @@
 """The endpoints of the HTTP API that list and dismiss dead services."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

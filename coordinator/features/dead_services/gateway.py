@@ -1,7 +1,5 @@
 """Records dead services, and reports them over HTTP, gRPC and in the metrics. `catalog/` detects them."""
 
-from __future__ import annotations
-
 from coordinator.features.dead_services.endpoints import DeadServiceApi
 from coordinator.features.dead_services.metrics import DeadServiceMetrics
 from coordinator.features.dead_services.recorder import Recorder

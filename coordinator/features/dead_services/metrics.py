@@ -4,8 +4,6 @@ A dead service has lost all its instances through failures. A service is down if
 healthy instance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from prometheus_client.core import GaugeMetricFamily, Metric

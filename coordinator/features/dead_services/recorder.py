@@ -3,8 +3,6 @@
 A record is deleted when an operator dismisses it. See also `catalog/writing/dead_services.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.DeadServices`, which lists and dismisses dead services."""
 
-from __future__ import annotations
-
 from coordinator.api import render
 from coordinator.catalog.reading import listing
 from coordinator.features.dead_services.recorder import Recorder

@@ -1,7 +1,5 @@
 """The settings of the metrics about dead services."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator.settings.fields import Section, switch

@@ -1,7 +1,5 @@
 """Finds out whether this node can connect to the addresses that members advertise to clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

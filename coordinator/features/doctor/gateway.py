@@ -1,7 +1,5 @@
 """The findings of `coordctl doctor` in the HTTP API, for the dashboard and for monitoring."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

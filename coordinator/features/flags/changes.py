@@ -1,7 +1,5 @@
 """Changes a feature flag by compare-and-swap: the write succeeds only if the flag is unchanged since it was read."""
 
-from __future__ import annotations
-
 from coordinator.errors import RequestError
 from coordinator.features.flags.jobs import invalid_flag
 from coordinator.features.flags.reader import StoredFlag

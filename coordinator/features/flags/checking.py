@@ -1,7 +1,5 @@
 """Checks the text of a flag's definition before it is written, as `coordctl flag put` does."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

@@ -4,8 +4,6 @@ The endpoints validate a definition before they write it. Users with write permi
 also write that key directly.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -22,8 +22,6 @@ Until the instance changes, that node treats a failing check or Eureka's DOWN as
 and `starting` as a first start. Any node that kept running still stops the rollout in time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections import deque

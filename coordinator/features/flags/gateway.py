@@ -1,7 +1,5 @@
 """Sets up the HTTP endpoints for feature flags, OpenFeature's remote evaluation (OFREP), and the rollout tasks."""
 
-from __future__ import annotations
-
 from coordinator.features.flags.endpoints import FlagApi
 from coordinator.features.flags.ofrep import OfrepGateway
 from coordinator.features.flags.reader import FlagReader

@@ -1,7 +1,5 @@
 """The jobs for feature flags that run in a worker process, such as reading a file of flags."""
 
-from __future__ import annotations
-
 from coordinator.errors import RequestError, Status
 from coordinator_common.flags.definitions import write
 from coordinator_common.flags.faults import Fault

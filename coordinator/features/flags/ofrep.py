@@ -9,8 +9,6 @@ description says:
   after the user's attributes have changed, so the ETag is computed from the whole answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """Reads feature flags from this node's state. Each definition is parsed once and cached for later evaluations."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ other nodes make it soon afterwards if the leader has not. No change is made twi
 flag is unchanged since it was read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The settings of feature flags."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The fractions are calculated, not sampled. Both the rollout and the rule operato
 hash of the user's id. So a group of users is a range of hash values, written as fractions of the whole range.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

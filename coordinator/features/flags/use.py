@@ -3,8 +3,6 @@
 The client library writes the same records for the flags that a program evaluates itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

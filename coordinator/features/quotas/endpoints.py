@@ -1,7 +1,5 @@
 """The HTTP endpoints that show and set quotas, and report each user's usage."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Adds quotas and usage to the HTTP API and to the metrics. `shares/` enforces the quotas."""
 
-from __future__ import annotations
-
 from coordinator.features.quotas.endpoints import ENDPOINTS
 from coordinator.features.quotas.metrics import QuotaMetrics
 from coordinator.http_framework.json_api import JsonApi

@@ -1,7 +1,5 @@
 """Metrics for quotas: their limits, their usage, and how often a quota or a fair-share limit refused a request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric

@@ -21,8 +21,6 @@ and the next trial comes four times as late: after 4 requests, then after 16, an
 Whatever the limit is, each revision up to `webhook_body_bytes_max` is first offered whole.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from http import HTTPStatus

@@ -4,8 +4,6 @@ Normally the nodes write these keys. If a client writes a definition directly, i
 whichever owner the definition names. Otherwise the client could read keys with another user's rights.
 """
 
-from __future__ import annotations
-
 import base64
 import secrets
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ So each request costs one write in the cluster. While the node's writes fail, as
 goes on sending. It may then combine changes differently when it repeats them, so that a change arrives under two ids.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

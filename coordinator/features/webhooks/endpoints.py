@@ -1,7 +1,5 @@
 """The endpoints for webhooks in the HTTP API."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Serves the HTTP and gRPC APIs for webhooks, and starts delivery if the operator has allowed any target network."""
 
-from __future__ import annotations
-
 from coordinator.features.webhooks.endpoints import WebhookApi
 from coordinator.features.webhooks.management import WebhookManager
 from coordinator.features.webhooks.metrics import WebhookMetrics

@@ -4,8 +4,6 @@ Users see and change their own webhooks; the role root sees and changes all webh
 keys as the system user, so users need no access to those keys. Methods raise RequestError.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """Prometheus metrics about the webhooks that this node delivers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ A broken link would otherwise stop the webhook for as long as this node is in ch
 webhook, so a member connects to nothing but what its own state and settings allow.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

@@ -1,7 +1,5 @@
 """Turns changes of keys into the HTTP requests of a webhook."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Sequence

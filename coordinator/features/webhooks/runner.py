@@ -5,8 +5,6 @@ without knowing it, and must then not overwrite the delivery progress that the s
 saved in a transaction that fails if the key with the slot's assignment has changed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -4,8 +4,6 @@ The host is resolved and checked by `Resolver`, and the connection goes to one o
 Redirects are not followed, and proxies in the environment are ignored, because both would lead to unchecked addresses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import errno

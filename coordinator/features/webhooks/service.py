@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.Webhooks`, which manages webhooks through `WebhookManager`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import msgspec

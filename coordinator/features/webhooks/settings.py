@@ -1,7 +1,5 @@
 """The settings of webhooks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator.settings.core import KIB

@@ -3,8 +3,6 @@
 Autopilot's configuration is stored in a key. Its only effect is to decide which members are reported as healthy.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -4,8 +4,6 @@ Identical requests of one user share one query. A query has one watch and one en
 wait, and takes no CPU time until one of its keys changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -3,8 +3,6 @@
 For callers without an agent, this address identifies the Consul node (the host) that a request is about.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The request object that the Consul endpoints receive (`Call`), and helpers that build their replies."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Awaitable, Callable, Hashable, Mapping

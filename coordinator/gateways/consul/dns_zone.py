@@ -12,8 +12,6 @@ The label `instances` may replace `service`, with the same meaning as in Coordin
 Reverse lookups of the addresses that Consul's clients have registered return these names.
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import hashlib

@@ -1,7 +1,5 @@
 """Reads the JSON of requests as leniently as Consul does, which its clients rely on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

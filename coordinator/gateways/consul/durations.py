@@ -1,7 +1,5 @@
 """Durations as Go writes them, such as `1m30s`."""
 
-from __future__ import annotations
-
 import re
 
 SECOND = 1_000_000_000

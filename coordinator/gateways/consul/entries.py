@@ -1,7 +1,5 @@
 """Presents the keys below `consul_prefix` as the entries of Consul's key-value store."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

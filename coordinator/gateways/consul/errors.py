@@ -1,7 +1,5 @@
 """Errors as Consul reports them: an HTTP status and a line of text. Consul's clients depend on both."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from coordinator.access.stale_refusals import StaleRefusal

@@ -1,7 +1,5 @@
 """The endpoints `event/…`. The newest events are stored as keys, so users need rights to those keys' prefix."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import uuid

@@ -1,7 +1,5 @@
 """Serves Consul's HTTP API at `consul_address`, and finds the endpoint and the user of each request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import partial

@@ -3,8 +3,6 @@
 The library python-hcl2 can't be used: it parses only HCL 2, which does not allow quoted attribute names.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

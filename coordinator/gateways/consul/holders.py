@@ -5,8 +5,6 @@ stale member would not see the other members give the lock to another client. It
 that can happen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ It tells `import-consul` whether the caller's listings of keys and services are 
 accepts.
 """
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from coordinator.catalog.reading.subscriptions import EVERY

@@ -1,7 +1,5 @@
 """Consul's endpoint `kv`: reads, writes and deletes entries of the key-value store."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Builds the reply to `agent/metrics`, both on a cluster node and on an agent."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 

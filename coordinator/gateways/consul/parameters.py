@@ -1,7 +1,5 @@
 """Refuses query parameters and headers that ask for Consul features which don't exist here, on nodes and agents."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from coordinator.gateways.consul.errors import ConsulError

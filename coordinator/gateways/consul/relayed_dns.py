@@ -1,7 +1,5 @@
 """The HTTP endpoint through which agents relay DNS queries, so that nodes need no open DNS port for agents."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from aiohttp import web

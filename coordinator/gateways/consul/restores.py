@@ -1,7 +1,5 @@
 """Serves `PUT snapshot`, which restores an archive with ordinary writes. DESIGN.md lists what is restored."""
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Iterable

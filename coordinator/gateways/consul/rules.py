@@ -1,7 +1,5 @@
 """Reads the rules of Consul's policies, for the gateway's policies and for `import-consul`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Container, Iterator
 from typing import Any, NamedTuple

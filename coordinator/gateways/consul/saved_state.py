@@ -1,7 +1,5 @@
 """Reads an archive from `GET snapshot`, and extracts the data that a restore writes. Runs in a worker process."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import tarfile

@@ -1,7 +1,5 @@
 """Binds Consul sessions to health checks, and ends a session when one of its checks is critical or gone."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Converts between session ids and the UUIDs that Consul's clients see. A UUID is the id followed by its hash."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import uuid

@@ -1,7 +1,5 @@
 """The endpoints `session/…`; `state/consul/sessions.py` describes how sessions are stored."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 

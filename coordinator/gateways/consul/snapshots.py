@@ -1,7 +1,5 @@
 """Serves `GET snapshot`: packs the cluster's snapshot as `state.bin` into the archive that Consul's clients expect."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import tarfile

@@ -1,7 +1,5 @@
 """Serves `status/…`, `operator/…` and `agent/metrics`, which present the cluster's members as Consul servers."""
 
-from __future__ import annotations
-
 import uuid
 
 from aiohttp import web

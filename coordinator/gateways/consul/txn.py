@@ -1,7 +1,5 @@
 """Consul's endpoint `txn`: transactions of operations on keys."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The parts of Consul's API that have no counterpart here. The errors name an alternative if one exists."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from aiohttp import web

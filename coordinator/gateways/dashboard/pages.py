@@ -1,7 +1,5 @@
 """Serves the dashboard's files, with headers that forbid the browser to load anything else into the page."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import re

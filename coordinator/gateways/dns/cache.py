@@ -1,7 +1,5 @@
 """Caches values that are derived from a service, until that service changes."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sized
 

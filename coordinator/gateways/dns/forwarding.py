@@ -1,7 +1,5 @@
 """Forwards queries for names outside of the node's DNS domains to other resolvers."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

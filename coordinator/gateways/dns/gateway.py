@@ -1,7 +1,5 @@
 """Creates the DNS server from the settings of the node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, Metric

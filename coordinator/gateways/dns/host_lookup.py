@@ -1,7 +1,5 @@
 """Resolves the host names of instances, using this machine's resolver."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Receives DNS messages in UDP datagrams, and on TCP connections with any number of messages (RFC 7766)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, cast

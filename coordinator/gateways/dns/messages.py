@@ -4,8 +4,6 @@ The encoder is hand-written for speed, instead of using dnspython: the records o
 revision, so an answer only joins bytes, which takes microseconds. The tests check the answers with dnspython.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Sequence

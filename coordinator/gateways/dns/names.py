@@ -14,8 +14,6 @@ A name with `instances` in place of `service` returns the instances themselves, 
 Outside of the domain, only the reverse names of IP addresses are recognised.
 """
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ that can take tens of milliseconds for half a kilobyte. This parser only finds t
 need. The tests compare it with dnspython.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ one of its questions was refused lately, the more tokens it must leave to the ot
 and has no effect on a network that stays below the rate.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Hashable

@@ -1,7 +1,5 @@
 """Encodes resource records. The owner name of each record is the name in the question."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

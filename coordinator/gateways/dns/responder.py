@@ -1,7 +1,5 @@
 """Computes the reply to a DNS packet. This module does no I/O and reads no clock."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The settings of the DNS server."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass

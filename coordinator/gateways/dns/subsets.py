@@ -5,8 +5,6 @@ gets the same items each time and from every node. Adding or removing an item ch
 subset, and the subsets of many clients spread over all items.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from zlib import crc32

@@ -6,8 +6,6 @@ block the event loop, and no client can use them all. Each query then encodes on
 client gets.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Callable, Hashable, Sequence

@@ -1,7 +1,5 @@
 """The DNS zones of a node: the zone of the setting `dns_domain`, and the zones that other gateways add."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The service `etcdserverpb.Auth`, which works on the cluster's own users, roles and permissions."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -17,8 +17,6 @@ element to its data.
 Trees are written from their leaves up, so only one page of each level is in memory.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import IO
 

@@ -1,7 +1,5 @@
 """etcd's gRPC service `etcdserverpb.Cluster`, with which etcd's clients list and change the cluster's members."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Iterable, Sequence

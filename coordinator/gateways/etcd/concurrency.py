@@ -4,8 +4,6 @@ This module corresponds to the package `concurrency` of etcd's client. An etcd s
 with that package.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

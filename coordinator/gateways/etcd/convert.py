@@ -1,7 +1,5 @@
 """Converts etcd's requests to operations of the state machine. Runs the same checks as etcd, in the same order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from coordinator.gateways.etcd import errors

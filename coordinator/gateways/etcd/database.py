@@ -5,8 +5,6 @@ sessions, `meta` contains the compacted revision, and the `auth…` buckets cont
 `members…` are empty, because a restored etcd is a new cluster.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -3,8 +3,6 @@
 The leader can change the value of its key.
 """
 
-from __future__ import annotations
-
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.concurrency import (

@@ -4,8 +4,6 @@ etcd defines these errors in the package `rpctypes` of its client library. Our e
 `reason` and `details`, which etcd's errors lack.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator.errors import RequestError, Status

@@ -1,7 +1,5 @@
 """Creates the services of etcd's v3 API."""
 
-from __future__ import annotations
-
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.gateways.etcd.auth import AuthService

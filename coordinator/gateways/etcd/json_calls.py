@@ -1,7 +1,5 @@
 """Adapts HTTP requests with JSON bodies to the calls and streams that gRPC methods take."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """etcd's JSON gateway: clients call the gRPC methods by posting JSON to HTTP paths."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Each function in `LAYOUTS` parses one registry's format. Its arguments are the s
 both come from a key, and that key's value. If these don't describe an instance, it raises ValueError with the reason.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, NamedTuple

@@ -1,7 +1,5 @@
 """The service `etcdserverpb.Lease`. A lease is a session with the same id and TTL."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

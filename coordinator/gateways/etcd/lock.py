@@ -1,7 +1,5 @@
 """The service `v3lockpb.Lock`: the caller with the oldest key in the queue holds the lock."""
 
-from __future__ import annotations
-
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.concurrency import (
     dequeue,

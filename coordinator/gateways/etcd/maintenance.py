@@ -1,7 +1,5 @@
 """etcd's gRPC service `etcdserverpb.Maintenance`: status, alarms, hashes and snapshots."""
 
-from __future__ import annotations
-
 import hashlib
 from functools import partial
 

@@ -3,8 +3,6 @@
 An etcd metric is omitted if this server has no equivalent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric

@@ -1,7 +1,5 @@
 """Range requests of etcd's API. Large ranges are read in pages, so that other tasks can run in between."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from heapq import merge
 

@@ -4,8 +4,6 @@ An operator configures each registry with an entry: a key below `/system/registr
 key prefix and its layout (the format in which it stores instances).
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from itertools import chain, islice

@@ -4,8 +4,6 @@ The state machine runs a transaction without a pause, so it truncates ranges aft
 expect that. So a truncated range is read again in pages, at the revision at which the transaction read it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

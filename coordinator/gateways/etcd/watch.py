@@ -1,7 +1,5 @@
 """The service `etcdserverpb.Watch`: one stream carries many watches."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

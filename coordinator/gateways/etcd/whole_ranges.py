@@ -4,8 +4,6 @@ Many programs read a whole range only when they start. If the range outgrows the
 program runs, nobody notices until the program fails to restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from heapq import nlargest
 from typing import Literal

@@ -1,7 +1,5 @@
 """The fields of an instance that only Eureka has. The catalog stores them as JSON in `Instance.own`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """An instance of the catalog as Eureka's clients see it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Encodes replies as JSON or XML. Replies are assembled from reusable parts, so each instance is encoded only once."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol
 

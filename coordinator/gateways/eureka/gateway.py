@@ -1,7 +1,5 @@
 """Serves Eureka's REST API from the service catalog, on the client port and at `eureka_address`."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from urllib.parse import unquote

@@ -4,8 +4,6 @@ The functions take the caller's `UserNode`, which checks the caller's rights, an
 case. They raise RequestError.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

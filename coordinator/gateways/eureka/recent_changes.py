@@ -4,8 +4,6 @@ The changes are read from the history of keys, with the timestamps that the lead
 find the same changes, even a member that has just started.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import OrderedDict
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The registry is brought up to date when a client asks, so it costs nothing on a 
 services that have changed are read again, and only instances that have changed are encoded again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections import Counter

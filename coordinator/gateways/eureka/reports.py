@@ -4,8 +4,6 @@ Clients differ in the types that they send: numbers and booleans may come as tex
 fields are ignored.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from typing import Any, NamedTuple, get_args

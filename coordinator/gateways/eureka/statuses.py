@@ -5,8 +5,6 @@ instance's state, so setting the state through another API replaces it. If an op
 through another API, Eureka's clients see that as an override.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from coordinator.catalog.instances import InstanceState

@@ -4,8 +4,6 @@ An attribute becomes a field whose name begins with `@`. The text of an element 
 Names of elements are escaped as by XStream, the library with which Eureka writes them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

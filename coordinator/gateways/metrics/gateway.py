@@ -1,7 +1,5 @@
 """Serves `/metrics` for Prometheus. Each part of the node registers a collector for its own metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """The node's metrics under Coordinator's own names, `coordinator_…`. The manual quotes their help texts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric

@@ -1,7 +1,5 @@
 """Metrics about certificates and backups, which need an operator's regular attention."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

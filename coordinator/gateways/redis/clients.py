@@ -4,8 +4,6 @@
 `qbuf` and `omem`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ that limit, a further one of more than 128 commands gets `EXECABORT`.
 Until authentication is on, any password is accepted, where Redis refuses `AUTH secret`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

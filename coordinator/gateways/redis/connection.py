@@ -1,7 +1,5 @@
 """One connection of a Redis client: its requests, and the order in which replies and messages are sent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator

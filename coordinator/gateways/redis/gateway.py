@@ -1,7 +1,5 @@
 """Serves the cluster's channels with Redis's pub/sub commands, at `redis_address`."""
 
-from __future__ import annotations
-
 import itertools
 
 from coordinator.gateways.redis import replies

@@ -3,8 +3,6 @@
 See https://redis.io/docs/latest/develop/reference/protocol-spec/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from coordinator.errors import RequestError, Status

@@ -1,7 +1,5 @@
 """Reads requests in Redis's protocol: arrays of strings, or inline commands (lines of words)."""
 
-from __future__ import annotations
-
 import re
 
 from coordinator.limit_log import Excess

@@ -1,7 +1,5 @@
 """The HTTP endpoints for logging in and out, and for asking who is logged in."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """The HTTP endpoint that lists the addresses at which a node serves each protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The HTTP endpoint that reads this node's audit log, newest entries first."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """The HTTP endpoints for pub/sub channels: publish, subscribe with Server-Sent Events, and list channels in use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The HTTP endpoint that shows the cluster's members and this member's status."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """Streams the usable endpoints of services as Server-Sent Events. Each event has a complete list, not a change."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Serves the endpoints of the HTTP API."""
 
-from __future__ import annotations
-
 from coordinator.catalog.writing.holds import Holds
 from coordinator.gateways.rest import (
     accounts,

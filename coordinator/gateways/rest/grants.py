@@ -1,7 +1,5 @@
 """Presents a role's rights as purposes (permission presets, such as `app`), plus any remaining permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Annotated, Literal
 

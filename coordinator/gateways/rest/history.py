@@ -1,7 +1,5 @@
 """The HTTP endpoint that lists the versions of a key."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """The HTTP endpoint for held registrations: an instance stays registered as long as its request stays open."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The HTTP endpoint that shows everything known about one instance, even after the instance was removed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

@@ -3,8 +3,6 @@
 Each instance gets a session of its own. The program keeps it alive by repeating the registration, or with keep-alives.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct

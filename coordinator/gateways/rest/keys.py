@@ -1,7 +1,5 @@
 """The HTTP endpoints for single keys. The body is the key's value, and the ETag is the revision of its last write."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from aiohttp import web

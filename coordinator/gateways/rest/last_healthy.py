@@ -1,7 +1,5 @@
 """Finds out whether taking instances out of service would leave their services without a healthy instance."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Container, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A node collects the statistics once for all its clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping, Sequence

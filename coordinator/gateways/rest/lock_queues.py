@@ -8,8 +8,6 @@
 | consul | the key that the holder has acquired; waiters have no key |
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from operator import attrgetter

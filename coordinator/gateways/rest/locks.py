@@ -1,7 +1,5 @@
 """The HTTP endpoint that lists locks, semaphores and elections of all APIs, with their holders and waiters."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The HTTP endpoints for one machine: they list its instances, and drain them."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Tables of all services and of all machines. The node filters and sorts them, so a client needs only one page."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The instances of the catalog as targets of Prometheus's HTTP service discovery (`http_sd_configs`)."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

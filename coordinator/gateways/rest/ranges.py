@@ -1,7 +1,5 @@
 """The HTTP endpoints that read many keys at once: ranges, and the children of a path."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from typing import Annotated

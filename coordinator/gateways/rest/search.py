@@ -1,7 +1,5 @@
 """Searches keys and values for a text. A search runs in slices, between which the node does its other work."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The HTTP endpoints for service discovery: they list services and their instances."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial

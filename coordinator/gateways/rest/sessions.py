@@ -1,7 +1,5 @@
 """The HTTP endpoints for sessions: leases that a client keeps alive, and whose keys are deleted when they end."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import islice
 from typing import Annotated

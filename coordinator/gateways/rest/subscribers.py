@@ -1,7 +1,5 @@
 """The HTTP endpoints that show the subscribers of a service, and the dependency graph of all services."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The HTTP endpoints that copy, rename, restore or import many keys in one transaction, and that export keys."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import AsyncGenerator, Sequence
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """The HTTP endpoint for transactions, and their JSON format."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

@@ -3,8 +3,6 @@
 Names are passed as query parameters, because a URL's path can't contain a name such as `..`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Annotated
 

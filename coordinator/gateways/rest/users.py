@@ -3,8 +3,6 @@
 Without the role root, callers see only their own user and roles.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from itertools import islice
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The HTTP endpoint that watches keys, with Server-Sent Events or by long polling."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The gRPC service `coordinator.v1.Subtrees`, which reads and writes keys together with their metadata."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from coordinator.access.user_node import UserNode

@@ -7,8 +7,6 @@ endpoints with the same weight form one locality. Clients also reject a whole as
 name instead of an IP address, or if an address is listed twice.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A member is stale if its data may be outdated. It then tries to make its clients
 that depends on the client's gRPC implementation. See DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest

@@ -1,7 +1,5 @@
 """Serves the catalog to the xDS clients that are built into gRPC, on the client port."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reports problems of xDS streams in metrics and in a rate-limited log, because xDS can't report them to clients."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator

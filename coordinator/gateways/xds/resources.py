@@ -4,8 +4,6 @@ A client first asks for the *listener*, which routes calls to a *cluster*. The c
 lists the endpoints. The numbers in this module are protobuf field numbers from Envoy's API, version 3.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 

@@ -6,8 +6,6 @@ endpoints) contains only the assignments that are new to the client. DESIGN.md e
 whose data may be outdated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

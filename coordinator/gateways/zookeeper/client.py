@@ -1,7 +1,5 @@
 """The state of one connected ZooKeeper client, which the parts of the gateway share."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Serves ZooKeeper's client protocol at `zookeeper_address`, for the keys below a prefix. See DESIGN.md."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from coordinator.gateways.zookeeper.connection import Connection

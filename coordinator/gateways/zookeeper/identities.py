@@ -1,7 +1,5 @@
 """Authenticates a ZooKeeper client: finds its identities for ZooKeeper's ACLs, and its user in the cluster."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

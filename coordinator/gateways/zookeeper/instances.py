@@ -1,7 +1,5 @@
 """Copies service instances into the catalog from the znodes of Curator's discovery and Spring Cloud Zookeeper."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator.catalog.conventions import HTTPS, weight_in, word_in

@@ -5,8 +5,6 @@
 Error messages never quote the file, as any part of it may be a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

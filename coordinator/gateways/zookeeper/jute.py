@@ -1,7 +1,5 @@
 """Jute, the encoding of ZooKeeper's messages, and the frames around them. Numbers are big-endian."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Lets ZooKeeper's clients list the cluster's members in `/zookeeper/config`, and change them with `reconfig`."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """The operation codes, error codes and other constants of ZooKeeper's client protocol."""
 
-from __future__ import annotations
-
 import enum
 
 from coordinator.limit_log import Excess

@@ -1,7 +1,5 @@
 """Answers ZooKeeper's read requests from the applied state of this node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """Encodes the replies and watch events that are sent to ZooKeeper's clients."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 

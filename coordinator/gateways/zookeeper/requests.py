@@ -1,7 +1,5 @@
 """Decodes the requests of ZooKeeper's clients. Paths and other texts stay bytes, and are not checked here."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 

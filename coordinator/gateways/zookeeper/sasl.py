@@ -1,7 +1,5 @@
 """The server's side of SASL DIGEST-MD5 (RFC 2831), without its security layers."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """The ZooKeeper gateway of one node: the state and the operations that all its connections share."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

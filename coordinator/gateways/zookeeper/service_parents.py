@@ -4,8 +4,6 @@ Curator's ServiceCache and ServiceProvider create /services/NAME if it is missin
 instance. The right to write that znode would let a caller lock the service's instances out with an ACL.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.gateways.zookeeper import writes

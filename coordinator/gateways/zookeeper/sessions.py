@@ -1,7 +1,5 @@
 """Opens a cluster session for each ZooKeeper client, and renews the sessions of all connections together."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """The settings of the ZooKeeper gateway."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from coordinator.errors import ConfigError

@@ -1,7 +1,5 @@
 """Counters and latencies of the requests and replies on ZooKeeper connections."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """The watches of all ZooKeeper clients of a node. They are all fed by one watch on the keys that store znodes."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Translates ZooKeeper's write requests to operations for the Raft log, and their results to replies."""
 
-from __future__ import annotations
-
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.gateways.zookeeper import jute, replies
 from coordinator.gateways.zookeeper.protocol import Error, Op, Refusal

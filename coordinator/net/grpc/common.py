@@ -1,7 +1,5 @@
 """Limits, timeouts and the format of errors that both gRPC servers share."""
 
-from __future__ import annotations
-
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
 

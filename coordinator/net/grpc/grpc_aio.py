@@ -1,7 +1,5 @@
 """The alternative gRPC server, on grpcio's `grpc.aio`, with its health and reflection services."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The service `grpc.health.v1.Health`; see https://github.com/grpc/grpc/blob/master/doc/health-checking.md."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

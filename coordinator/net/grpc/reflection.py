@@ -3,8 +3,6 @@
 See https://github.com/grpc/grpc/blob/master/doc/server-reflection.md. Both its versions have the same messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The probes of this node, for process managers and load balancers: /livez and /readyz."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from aiohttp import web

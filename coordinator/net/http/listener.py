@@ -1,7 +1,5 @@
 """The HTTP/1.1 server of a node. Gateways register routes before it starts."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

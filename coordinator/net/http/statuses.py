@@ -1,7 +1,5 @@
 """The HTTP status for each gRPC status, as in grpc-gateway, which etcd uses."""
 
-from __future__ import annotations
-
 from coordinator.errors import Status
 
 CLIENT_CLOSED_REQUEST = 499

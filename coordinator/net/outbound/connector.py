@@ -1,7 +1,5 @@
 """Lets aiohttp look up host names as all other connections do. aiohttp races the addresses itself."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Iterable

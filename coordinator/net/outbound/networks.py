@@ -5,8 +5,6 @@ such as loopback and cloud metadata addresses, trust every caller that can reach
 allow those addresses explicitly. Allowing a larger network such as `0.0.0.0/0` is not enough.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 

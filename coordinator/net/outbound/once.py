@@ -4,8 +4,6 @@ If the connection of a GET, PUT or DELETE breaks, aiohttp repeats the request, e
 reports only the second attempt, so a `ClientConnectorError` may belong to a request that the server has applied.
 """
 
-from __future__ import annotations
-
 import aiohttp
 
 

@@ -3,8 +3,6 @@
 The node then connects to these addresses, not to the name, because a second lookup could return a forbidden address.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import socket

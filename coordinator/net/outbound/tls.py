@@ -1,7 +1,5 @@
 """TLS for outgoing connections. The system's CA certificates are only loaded when a connection first needs them."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import os

@@ -9,8 +9,6 @@ messages to shard channels (Redis's `SPUBLISH`, a separate namespace of channels
 channels.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import deque

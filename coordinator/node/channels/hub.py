@@ -15,8 +15,6 @@ Shard channels are Redis's second set of channels (`SPUBLISH`, `SSUBSCRIBE`). Th
 but they are separate from ordinary channels of the same name, and no pattern matches them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

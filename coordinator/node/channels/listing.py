@@ -1,7 +1,5 @@
 """Lists the publish/subscribe channels of the whole cluster, by adding up the reports of its members."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from typing import NamedTuple
 

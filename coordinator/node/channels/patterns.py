@@ -9,8 +9,6 @@ is set if the part of the pattern read so far can end at that position. So each 
 operations on that integer, and neither compilation nor backtracking is needed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Generator
 from functools import lru_cache

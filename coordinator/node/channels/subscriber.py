@@ -1,7 +1,5 @@
 """A client's subscriptions to publish/subscribe channels, and its queue of unread messages."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ An action that can't be undone, such as deleting old data, waits until the revis
 wrong wall clock can't make the action happen early. See "Ages" in `../DESIGN.md`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import zlib

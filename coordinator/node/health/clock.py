@@ -5,8 +5,6 @@ next one arrives. So if one wall clock jumps, even the member's own, the other c
 lists the features that depend on the time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

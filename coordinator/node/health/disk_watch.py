@@ -3,8 +3,6 @@
 Some file systems answer the probe without touching the disk, so a hung disk may show only at the next write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Collects facts from all members, from which the problems of a cluster are diagnosed. This works without a leader."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -11,8 +11,6 @@ it holds a request for a while if an error would harm the client, for example by
 wait*.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -5,8 +5,6 @@ that log index to all others. Once a majority of the voters has the same digest,
 right. A member that restarts forgets its alarms, and raises them again at the next comparison.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -8,8 +8,6 @@ The member was *paused* if its event loop was late by at least `PAUSE_S`. (In th
 pause, and not the shorter delay that `work/stalls.py` logs.) A pause of at least `OUTAGE_S` is an *outage*.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import deque

@@ -4,8 +4,6 @@ The leader sends this poll before it expires sessions, because overload extends 
 clocks can't be compared, so each time is sent as its age in milliseconds.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 

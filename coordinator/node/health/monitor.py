@@ -1,7 +1,5 @@
 """Groups the components with which a member checks its own health, and asks the other members about theirs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator.consensus.interface import Consensus

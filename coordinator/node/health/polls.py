@@ -6,8 +6,6 @@ Every reply (`Progress`) contains the member's applied index and versions. A que
 to send a request of a webhook.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """Scrubs the state continuously: recomputes its hashes to detect corrupted memory. See `state/scrub.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Detects whether this process is starved: whether the operating system gives it too little CPU time."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

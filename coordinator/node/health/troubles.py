@@ -1,7 +1,5 @@
 """Names this member's *trouble*, its health condition, for the logs, the metrics and `coordctl doctor`."""
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

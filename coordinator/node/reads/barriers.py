@@ -3,8 +3,6 @@
 Consensus provides this wait as a *read barrier* (Raft's ReadIndex).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Reads that wait until this member has applied a revision."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 

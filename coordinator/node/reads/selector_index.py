@@ -1,7 +1,5 @@
 """Finds the items whose selector contains a key, without checking every item."""
 
-from __future__ import annotations
-
 from intervaltree import Interval, IntervalTree
 
 from coordinator.state.commands import Selector

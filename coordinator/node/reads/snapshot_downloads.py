@@ -1,7 +1,5 @@
 """Serves snapshots that clients download. Limits concurrent downloads, and tracks the revision of each snapshot."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Reads the initial snapshots of watches in pages. Watches of the same keys share each page and its encoding."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from coordinator.settings.core import Limits

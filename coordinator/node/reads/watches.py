@@ -16,8 +16,6 @@ are checked again, and it continues from history if it has missed revisions. The
 A watcher must not deliver before its review, so a watcher that has something to deliver is reviewed at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections import deque

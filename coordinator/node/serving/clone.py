@@ -4,8 +4,6 @@
 gateway that `reaches_out`.
 """
 
-from __future__ import annotations
-
 from coordinator.node.interface import State
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import SYSTEM

@@ -1,7 +1,5 @@
 """Converts failures of the state machine to the errors that clients get, over any interface."""
 
-from __future__ import annotations
-
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.state.results import Code, Failure
 

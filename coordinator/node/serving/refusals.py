@@ -1,7 +1,5 @@
 """Builds the error for a missing permission. The error names the grant that would allow the call."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 
 from coordinator.errors import RequestError, permission_denied

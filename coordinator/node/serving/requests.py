@@ -1,7 +1,5 @@
 """Checks requests and their replies against the limits of a member, whichever interface they came through."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from coordinator.errors import RequestError, Status, invalid, too_large, too_many_bytes

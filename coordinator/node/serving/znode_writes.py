@@ -5,8 +5,6 @@ and the state machine refuses every write that is not the next one of its sessio
 proposed writes have an outcome, the refused writes get new numbers and are proposed again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

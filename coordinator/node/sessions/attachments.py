@@ -13,8 +13,6 @@ Each member also tells a new leader which sessions were renewed through it, with
 leader needs that to decide whose overload extends a session's TTL (`extensions`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -13,8 +13,6 @@ keep returning, the leader waits for the others (`disruptions`).
 A *job* is a generator that does long work in small steps, between which the event loop runs (`work/jobs.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

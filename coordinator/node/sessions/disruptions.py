@@ -20,8 +20,6 @@ Each session returns at most once for each disruption, so a client that keeps re
 The rule only postpones expiries, and no reply to a client includes the extra time. So it can't give a lock two holders.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import dataclass

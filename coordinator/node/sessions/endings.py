@@ -5,8 +5,6 @@ that its deadline has passed. Until the command is proposed, a keep-alive still 
 on, keep-alives of the command's sessions wait for its outcome.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

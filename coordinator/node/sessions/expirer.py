@@ -9,8 +9,6 @@ overloaded (`overload_poll`), because overload extends the TTLs. It then process
 arrived before the end of that poll.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence

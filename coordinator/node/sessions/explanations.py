@@ -5,8 +5,6 @@ state. A member only remembers the explanations from the entries that it applied
 releases send no explanations.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict

@@ -24,8 +24,6 @@ If B had been overloaded until 4 s, the client might have left B. Then both B's 
 the session would end at 16 s.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain

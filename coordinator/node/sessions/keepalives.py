@@ -5,8 +5,6 @@ for all of them. That round trip costs more than the renewals do, so periodic ke
 its regular schedule) wait a moment in order to share it with other clients' keep-alives.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -6,8 +6,6 @@ command never waits in a queue. It is made at the moment at which it is appended
 session that an unapplied entry may refer to. A write that comes later in the log fails with `SESSION_NOT_FOUND`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """`SessionManager`, the interface of this package. The package's docstring says how its parts work together."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

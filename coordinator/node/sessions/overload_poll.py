@@ -6,8 +6,6 @@ in time counts as failed: its clients are assumed to move to other members, and 
 replies again. Members of releases before 0.2.0 reply, but report no overloads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

@@ -4,8 +4,6 @@ A policy can't keep a session from ending. It can only name keys that outlive th
 to a new session, the *successor session*. It belongs to the cluster, so no client can keep it alive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol

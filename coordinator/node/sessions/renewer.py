@@ -8,8 +8,6 @@ Work on many sessions runs as *jobs*: generators that are spread over turns of t
 each turn (`work/jobs.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

@@ -23,8 +23,6 @@ For example, a session has a TTL of 10 s, and its client sends the last keep-ali
 Had a keep-alive reached A at 7.0 s, A would have noted "heard" before it answered, and B would wait until 19.0 s.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

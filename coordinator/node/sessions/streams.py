@@ -4,8 +4,6 @@ When a session's stream breaks, its *disconnect grace* begins, if it has one. Th
 unless it is renewed before.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from coordinator.node.messages import Renewal

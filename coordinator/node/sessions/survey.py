@@ -1,7 +1,5 @@
 """Counts the sessions whose expiry the leader postpones, for example due to overload, for metrics and diagnosis."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import defaultdict

@@ -8,8 +8,6 @@ The state does not know the age of a revision, so the leader regularly notes the
 leader has no notes, so it may keep history for longer than configured, but never for less time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from coordinator.consensus.interface import Consensus, Role

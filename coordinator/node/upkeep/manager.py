@@ -1,7 +1,5 @@
 """`Upkeep`, the interface of this package: one timer that runs a member's periodic work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

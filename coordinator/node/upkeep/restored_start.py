@@ -1,7 +1,5 @@
 """Starts a cluster that was restored from a backup. Its first leader raises the revision, based on the time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -12,8 +12,6 @@ Likewise, it costs a document no versions while another document of the same app
 A version counts as its key, its value and 512 bytes. An archive that was too large is trimmed to 5 % below its limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from heapq import heappop, heappush
 from itertools import count, islice

@@ -5,8 +5,6 @@ formats of the journal and of snapshots, so until it is raised, the previous rel
 With the setting `hold_format`, the version is only raised when an operator finalizes the upgrade.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

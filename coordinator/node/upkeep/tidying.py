@@ -1,7 +1,5 @@
 """Frees the memory of compacted history, and of a state that a snapshot has replaced, a little at a time."""
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.state.machine import StateMachine

@@ -4,8 +4,6 @@ The state's time gives changes their timestamps. The cluster's time is the media
 also corrects the state's time, but an idle cluster has no writes.
 """
 
-from __future__ import annotations
-
 import structlog
 
 from coordinator.consensus.interface import Consensus, Role

@@ -4,8 +4,6 @@ A sequence counter provides the numbers that are appended to sequential keys. Th
 which is a key prefix up to the last slash. A counter is unused if its parent has no keys.
 """
 
-from __future__ import annotations
-
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.limit_log import report_sweep
 from coordinator.node.writes.internal_proposer import InternalProposer, Offer

@@ -1,7 +1,5 @@
 """Lets the leader remove ZooKeeper's container znodes that have become empty, and TTL znodes that have expired."""
 
-from __future__ import annotations
-
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.limit_log import report_sweep
 from coordinator.node.health.ages import Ages

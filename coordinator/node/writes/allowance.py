@@ -20,8 +20,6 @@ pipelines and keep-alives, which idle Python clients keep open. While more than 
 unary calls, such as those of `coordctl` and etcd's clients. Watches and connections have no allowance.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 The caller gets no result. It sees in the state whether a command was applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Alarms that operators raise and clear, as in etcd. While an alarm is raised, members refuse some or all writes."""
 
-from __future__ import annotations
-
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.state.machine import StateMachine

@@ -8,8 +8,6 @@ A write is refused before it enters the log (`admission.py`), either by the memb
 `ways.py` describes which writes are accepted nevertheless.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 

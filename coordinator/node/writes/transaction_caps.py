@@ -1,7 +1,5 @@
 """Limits every transaction to the largest size that any interface allows. Each interface also has lower limits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from coordinator.errors import too_large, too_many_bytes

@@ -5,8 +5,6 @@ what such commands may add. Recognising them takes knowledge of what is built on
 rules in (`ways_out/rules.py`).
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Protocol
 

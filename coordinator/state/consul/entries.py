@@ -5,8 +5,6 @@ in one transaction. A write that leaves a key as it is creates no new version. A
 failed, so that the client learns of all failures.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Container
 

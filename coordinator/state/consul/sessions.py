@@ -11,8 +11,6 @@ as a key too, whose value is the time at which the delay ends. That key is owned
 whose TTL equals the delay, so the key disappears afterwards.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

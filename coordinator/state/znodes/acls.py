@@ -1,7 +1,5 @@
 """ZooKeeper's access control lists: which are valid, and what they allow."""
 
-from __future__ import annotations
-
 import enum
 import ipaddress
 import re

@@ -7,8 +7,6 @@ A znode is *implied* if it has no key of its own, and exists only because it has
 one creation, deletion or data change of a znode, from which watch events are made.
 """
 
-from __future__ import annotations
-
 from operator import attrgetter
 
 from msgspec.structs import replace

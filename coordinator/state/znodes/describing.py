@@ -1,7 +1,5 @@
 """Describes ZooKeeper's writes as the operations on keys that they amount to. ACLs are checked separately."""
 
-from __future__ import annotations
-
 from coordinator.state import commands as c
 from coordinator.state.description import Description, Proposer
 from coordinator.state.model import DETAILS_VERSION

@@ -5,8 +5,6 @@ changes of keys: there is one step for each changed key, provided that the znode
 everyone everything. In all other cases the record of the revision lists its steps explicitly (`ZnodeBatch`).
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol

@@ -4,8 +4,6 @@ The checks come in the same order as in ZooKeeper, so that a write with several 
 there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ acknowledged. ZooKeeper's clients never send a write again, so no results are st
 this use.
 """
 
-from __future__ import annotations
-
 from coordinator.state.results import Code, Failure, Resumed, ZnodeError, ZnodeResult
 from coordinator.state.sessions import Sessions
 

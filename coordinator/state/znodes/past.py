@@ -4,8 +4,6 @@ The counter, and the ACL of a parent without a key of its own, are stored in a r
 versions of folders are not kept, so their earlier values must be inferred.
 """
 
-from __future__ import annotations
-
 import re
 
 from coordinator.state.keyspace import Keyspace

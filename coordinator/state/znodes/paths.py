@@ -1,7 +1,5 @@
 """Which paths name a znode, and which prefixes can hold znodes."""
 
-from __future__ import annotations
-
 import re
 
 DEPTH_MAX = 128

@@ -1,7 +1,5 @@
 """Answers ZooKeeper's reads from the applied state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice
 

@@ -1,7 +1,5 @@
 """Gives copied or restored keys (`RestoringTxn`) their saved znode metadata, in the revision that writes the keys."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from coordinator.state.commands import RestoringTxn, SavedZnode

@@ -7,8 +7,6 @@ A folder is not a key, so creating a child changes only the child's own key. A z
 exists because it has children, or is built in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 

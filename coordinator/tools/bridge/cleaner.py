@@ -3,8 +3,6 @@
 It removes the instances that the bridge has copied into a registry, for registries that might not expire them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The commands `bridge-consul` and `bridge-eureka`."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -5,8 +5,6 @@ written directly to the catalog would keep its status forever. Also, if its node
 it as unknown (Consul's anti-entropy).
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -11,8 +11,6 @@ only while it can see the original. While the source is down, the bridge only re
 It does not recreate a missing copy, because another bridge may have removed that copy on purpose.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -3,8 +3,6 @@
 Each instance copied from the other registry is registered with a lease, which the bridge renews.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Collection, Mapping

@@ -3,8 +3,6 @@
 Both sides of a bridge speak the same protocol (Consul's or Eureka's), so one class serves for both sides.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping

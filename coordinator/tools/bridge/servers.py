@@ -1,7 +1,5 @@
 """HTTP requests to the servers of one registry."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Creates a certificate authority, and the certificates that it signs."""
 
-from __future__ import annotations
-
 import datetime
 import enum
 import ipaddress

@@ -1,7 +1,5 @@
 """Asks a cluster which certificates and authorities its members use."""
 
-from __future__ import annotations
-
 from coordinator.errors import ConfigError
 from coordinator.tools.endpoints import Endpoints
 from coordinator_client.pb import cluster_pb2

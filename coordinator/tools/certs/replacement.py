@@ -4,8 +4,6 @@ The files beside `ca.key` show which steps have been done: `ca-next.key` exists 
 and `ca-previous.pem` from `switch` until `finish`. All functions raise ConfigError.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The command `coordinator cluster`, which a source checkout also offers as `scripts/cluster`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

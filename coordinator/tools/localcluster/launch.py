@@ -7,8 +7,6 @@ Without /proc, as on macOS, the start time comes from `ps`, whose output changes
 on such systems, a process also counts as the same if its command line has this cluster's random `--cluster-token`.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -7,8 +7,6 @@ DIR/certs/         certificates and keys, if the cluster was started with --tls
 DIR/n1/            data of node n1; its log is DIR/n1/log
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """Requests the status of running nodes through the client API."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from types import TracebackType

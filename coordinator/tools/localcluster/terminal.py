@@ -1,7 +1,5 @@
 """Output of `coordinator cluster` at a terminal: colours, logs, instructions."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

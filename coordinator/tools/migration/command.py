@@ -1,7 +1,5 @@
 """The commands that copy from and to etcd, ZooKeeper and Consul."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

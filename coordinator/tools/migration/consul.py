@@ -4,8 +4,6 @@ Each round reads both sides, and writes the differences. The next round begins w
 source returns.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """A client of Consul's HTTP API, whose errors say whether the source or the target failed."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

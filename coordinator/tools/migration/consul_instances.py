@@ -1,7 +1,5 @@
 """Plans how the service instances of a Consul are copied into Coordinator's catalog."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Plans how keys are copied between two systems that both speak Consul's API."""
 
-from __future__ import annotations
-
 import base64
 import functools
 import json

@@ -4,8 +4,6 @@ Consul omits from its listings the entries that a token may not read, and often 
 the token's ACL rules, and verifies that they allow reading everything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

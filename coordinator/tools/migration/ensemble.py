@@ -1,7 +1,5 @@
 """A ZooKeeper client whose errors say whether the source or the target failed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

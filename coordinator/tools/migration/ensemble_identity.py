@@ -3,8 +3,6 @@
 ZooKeeper has no id for an ensemble, but a session can only be resumed on a server of the ensemble that opened it.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

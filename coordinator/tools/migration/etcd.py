@@ -1,7 +1,5 @@
 """Copies keys between two stores that both speak etcd's API."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import threading

@@ -1,7 +1,5 @@
 """Copies the source's leases to the target, and keeps them alive for as long as the migration needs them."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import NamedTuple

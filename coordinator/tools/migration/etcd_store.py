@@ -1,7 +1,5 @@
 """A client of a store with etcd's API, which may have several endpoints."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The output of an import or export. Results go to standard output; progress and warnings go to standard error."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The interface that an import or export needs from its source and target, whatever their protocol."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The steps of every import and export: read all of both sides, decide, write, follow changes, compare."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

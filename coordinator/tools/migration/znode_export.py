@@ -1,7 +1,5 @@
 """Writes znodes into a ZooKeeper, using only standard client requests."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Writes znodes into Coordinator, with their versions, times and sequence numbers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 

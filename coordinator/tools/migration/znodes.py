@@ -7,8 +7,6 @@ znodes are simply compared again. A change of an ACL causes no event, so the ver
 All paths in this module are the target's paths, except in requests to the source.
 """
 
-from __future__ import annotations
-
 import queue
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

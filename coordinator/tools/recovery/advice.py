@@ -3,8 +3,6 @@
 No advised step deletes anything, because the folder may be the last copy of the data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from pathlib import Path

@@ -7,8 +7,6 @@ is accepted if it looks deliberate: it names other machines or additional machin
 The setting is compared with the members in the snapshot, or in the node's present data folder if that is newer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 They raise ConfigError and FatalError, which `coordinator.cli` prints.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Describes how diverged copies of a cluster's data differ, for the operator who must choose which copy to keep."""
 
-from __future__ import annotations
-
 import os
 from itertools import chain
 

@@ -8,8 +8,6 @@ A virtual machine that is rolled back together with its memory continues as the 
 don't reveal that fork. Only different entries or keys for the same index or revision do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache, lru_cache
 from itertools import pairwise

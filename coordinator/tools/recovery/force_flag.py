@@ -6,8 +6,6 @@ mounted volume, and thus the only place that survives a restart. A second record
 survives if the folder is replaced.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

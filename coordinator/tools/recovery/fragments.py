@@ -6,8 +6,6 @@ keys as of some revision. Otherwise it has all keys up to the last readable key.
 missing from the readable range, that key has been deleted.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import chain
 

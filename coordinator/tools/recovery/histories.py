@@ -1,7 +1,5 @@
 """Finds out which data folders and backups share one history of writes, and merges their Raft logs."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from itertools import chain, product, starmap

@@ -1,7 +1,5 @@
 """Reports the contents of a member's data folder or a snapshot file, and any damage. Changes nothing."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

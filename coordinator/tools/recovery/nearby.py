@@ -1,7 +1,5 @@
 """Finds copies of the data that were not passed to a command: neighbouring data folders, and scheduled backups."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Iterator

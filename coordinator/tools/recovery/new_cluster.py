@@ -1,7 +1,5 @@
 """Creates a new cluster from a snapshot of an old one, or from its last surviving member."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Mapping, Sequence

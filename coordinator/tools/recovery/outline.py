@@ -3,8 +3,6 @@
 With these outlines, a comparison loads each state only once, and holds only one full state in memory at a time.
 """
 
-from __future__ import annotations
-
 from array import array
 from itertools import chain
 

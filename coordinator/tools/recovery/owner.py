@@ -1,7 +1,5 @@
 """Lets root work on a service's data folder while the files stay owned by the service's user."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Chooses the recovery that saves the most data, given all copies of a cluster's data. No step deletes anything."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A read-only wrapper of a disk. Code that normally repairs files as it reads can run on it without changing any."""
 
-from __future__ import annotations
-
 from coordinator.consensus.disk import Disk
 
 

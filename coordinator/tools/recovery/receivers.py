@@ -1,7 +1,5 @@
 """Names the programs that a restored cluster will call."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The command `coordinator regain-root`, which gives a user a new password and the role root."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Reads a backup, or the intact parts of a data folder that may be damaged anywhere. Changes nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

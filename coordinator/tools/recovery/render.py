@@ -1,7 +1,5 @@
 """Formats reports of `inspect`, `salvage` and new clusters as text."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

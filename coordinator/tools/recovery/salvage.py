@@ -1,7 +1,5 @@
 """Makes a backup from what is readable in damaged data folders and earlier backups, and lists what is lost."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Loads the state from a snapshot file, or from the data folder of a stopped member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path

@@ -10,8 +10,6 @@ undone by whichever of these finds it first:
 The watcher and the unit run a copy of this file, which therefore imports only the standard library.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -3,8 +3,6 @@
 All functions raise ConfigError.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import tempfile

@@ -1,7 +1,5 @@
 """The commands `coordinator init`, `setup` and `systemd`. They raise ConfigError, which `coordinator.cli` prints."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Writes the files for a new cluster: a folder for each machine, and a folder for the administrator."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Asks the cluster whether this machine's node may be stopped safely, and whether it has rejoined after a restart."""
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Callable, Collection

@@ -4,8 +4,6 @@ The cluster is changed first, and the folder is then derived from the cluster's 
 simply be repeated. All functions raise ConfigError, and yield messages about what they did and what is left to do.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Edits a node's settings file as text, so that comments and all else are kept. All functions raise ConfigError."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

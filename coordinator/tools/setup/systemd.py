@@ -3,8 +3,6 @@
 Each command first checks as much as it can, and then makes one all-or-nothing `Change`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

@@ -5,8 +5,6 @@ connections, and makes a call on each. The program prints a word whenever all cl
 continues when it reads a line.
 """
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Runs instances, and callers with the unmodified xDS clients of four languages."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

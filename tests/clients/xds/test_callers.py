@@ -1,7 +1,5 @@
 """Tests the xDS clients of grpcio, grpc-js, grpc-go and grpc-java, configured by `coordctl xds bootstrap`."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Tests real xDS clients when the first node that they connect to has stale data."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import select

@@ -1,7 +1,5 @@
 """A raw xDS stream, and functions that decode the resources that it receives."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import grpc

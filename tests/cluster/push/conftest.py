@@ -1,7 +1,5 @@
 """Runs each test of this folder on a plain cluster, and on one with TLS and authentication."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

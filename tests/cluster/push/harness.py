@@ -4,8 +4,6 @@ Each way of pushing is a subclass of `Way` in a test file of this folder, whose 
 variable `SEED` repeats the choices of a run, though not its timing.
 """
 
-from __future__ import annotations
-
 import random
 import ssl
 from abc import ABC, abstractmethod

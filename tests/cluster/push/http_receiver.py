@@ -1,7 +1,5 @@
 """The base class for each `Way` in which nodes push changes by POST requests."""
 
-from __future__ import annotations
-
 import threading
 from abc import abstractmethod
 from contextlib import ExitStack, contextmanager, suppress

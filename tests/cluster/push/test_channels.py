@@ -1,7 +1,5 @@
 """A subscriber gets each message that redis-py publishes in a pipeline once, or is told of an interruption."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Input up to each documented limit is accepted, and the error for exceeding a limit names the user's input."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.settings.core import Limits

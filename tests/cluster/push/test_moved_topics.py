@@ -1,7 +1,5 @@
 """Readers of a topic skip and repeat no message after the topic's keys were moved, copied, imported or restored."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.push.harness import WAIT_S, Scene, run

@@ -1,7 +1,5 @@
 """The guide's code for `EventSource` runs in a browser behind nginx, which answers 502 while its node is down."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, contextmanager
 
 import pytest

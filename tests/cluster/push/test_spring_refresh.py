@@ -1,7 +1,5 @@
 """A program that reads its settings at its start and on each refresh, as Spring does, ends up with all changes."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """A reader of a topic gets each message once, if it resumes after the revision of its last processed message."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, contextmanager, suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """The receiver in the guide to webhooks processes each change once."""
 
-from __future__ import annotations
-
 import json
 import runpy
 from contextlib import contextmanager

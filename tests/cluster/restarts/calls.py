@@ -1,7 +1,5 @@
 """Connects to all ports of one node as one user, and sends requests that outlast a change of the leader."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Clients that keep a copy of one node's data, each in the way of its protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -4,8 +4,6 @@ Only one node decides on a loss, so two nodes can't be compared. Instead, each `
 and one trial runs before all nodes restart and one after it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

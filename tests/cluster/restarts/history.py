@@ -1,7 +1,5 @@
 """Random changes through every protocol, to so few names that the protocols change each other's data."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

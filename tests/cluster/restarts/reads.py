@@ -1,7 +1,5 @@
 """The reads that two nodes must answer alike."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -4,8 +4,6 @@ The *witness* serves all reads during the history, so its caches are filled, and
 each round, it also misses some changes and catches up by a snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

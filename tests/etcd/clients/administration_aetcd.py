@@ -1,7 +1,5 @@
 """An administrator with the library aetcd. Run as `python administration_aetcd.py HOST:PORT`; prints the results."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

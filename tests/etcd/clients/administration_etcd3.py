@@ -1,7 +1,5 @@
 """An administrator with the library etcd3. Run as `python administration_etcd3.py HOST:PORT`; prints the results."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

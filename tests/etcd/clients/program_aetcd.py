@@ -1,7 +1,5 @@
 """Uses the library aetcd. A test runs `python program_aetcd.py HOST:PORT`, and exchanges lines with it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

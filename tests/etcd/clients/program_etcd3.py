@@ -1,7 +1,5 @@
 """Uses the library etcd3. A test runs `python program_etcd3.py HOST:PORT`, and exchanges lines with it."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Uses the library etcd3-py, which sends JSON. Run as `python program_etcd3py.py HOST:PORT`; prints lines."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

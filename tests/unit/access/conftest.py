@@ -4,8 +4,6 @@ Besides root, the user ann has rights to /a/ and may read the service `web`, bob
 rights.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """A member with all interfaces, which the teams `bank` and `shop` share."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import AsyncIterator

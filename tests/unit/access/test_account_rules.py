@@ -1,7 +1,5 @@
 """Refused changes of accounts, explanations of rights, and tickets."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.access import tokens

@@ -1,7 +1,5 @@
 """Tests what the audit log reports about calls of clients, whatever the interface."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A user with the role `backup` can save restorable snapshots, but can't use their content to become root."""
 
-from __future__ import annotations
-
 import argon2
 import pytest
 

@@ -1,7 +1,5 @@
 """The rights to a channel are determined by the rights to the keys below /channels/."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

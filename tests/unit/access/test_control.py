@@ -1,7 +1,5 @@
 """Whatever the interface, a user reads, watches and changes what its roles allow, and nothing else."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

@@ -1,7 +1,5 @@
 """Tests how services of each interface come to count as dead, and which users may see and dismiss them."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 from structlog.testing import capture_logs

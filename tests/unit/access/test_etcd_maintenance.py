@@ -1,7 +1,5 @@
 """Calls of etcd's Maintenance service that only the role root may make."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

@@ -3,8 +3,6 @@
 A new route fails this test until it has a test case, or is listed as read-only. Set `SEED` to repeat a run.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

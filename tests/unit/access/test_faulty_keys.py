@@ -3,8 +3,6 @@
 Set `SEED` to repeat a run.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

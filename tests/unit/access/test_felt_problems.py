@@ -1,7 +1,5 @@
 """`doctor` and the metrics report what teams feel, spare what is brief, and name nothing to strangers."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.errors import RequestError

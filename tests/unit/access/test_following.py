@@ -1,7 +1,5 @@
 """A stream of a service's endpoints stays open only as long as its user has the right to read them."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.state.commands import RevokePermission, RevokeRole

@@ -1,7 +1,5 @@
 """Tests how the user of a call is determined, and which calls are served before there are users."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Only new members get the cluster's key, and they must authenticate if authentication is enabled."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

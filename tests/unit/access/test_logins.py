@@ -1,7 +1,5 @@
 """The rate limit on password attempts holds in every state of the login queue, and guessing delays no other client."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """A logout ends one login for good, on all members, and what it stores is bounded."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

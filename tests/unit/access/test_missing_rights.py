@@ -4,8 +4,6 @@ The user `shop`, who has `--app shop`, and root make every request of `reads.py`
 data as `shop`, and `void` has none. A new command, route or gRPC method fails here until it has a line in that table.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -3,8 +3,6 @@
 For each seed, the test runs two members that differ only in such keys (`twins.py`). Set `SEED` to repeat a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

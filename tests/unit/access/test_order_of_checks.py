@@ -1,7 +1,5 @@
 """A caller is identified and authorised before anything that it sent is parsed, and before any body is sent."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from types import SimpleNamespace

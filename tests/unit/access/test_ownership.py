@@ -1,7 +1,5 @@
 """Every entry of a service was written by a user who may register that service, or by the machine's owner."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.catalog.encoding import definition_key

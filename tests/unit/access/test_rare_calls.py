@@ -1,7 +1,5 @@
 """Rights and audit entries for the calls that few interfaces make."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A stale member never refuses a request for good, on any interface, unless the caller asks for its local state."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

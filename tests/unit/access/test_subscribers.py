@@ -1,7 +1,5 @@
 """Tests how each interface records the subscribers of a service, and which of these records each user may see."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A drain or a check result applies to one run of a program, not to the next, whichever interface registers it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """A user's list of services is correct for any rights, and is built without scanning the hidden services."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """A user with many sessions is deleted in steps, and its streams end in steps."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

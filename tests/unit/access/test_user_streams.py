@@ -1,7 +1,5 @@
 """Streams end when their user is deleted or gets another password, whatever the interface."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

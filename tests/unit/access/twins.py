@@ -3,8 +3,6 @@
 Both have the same revisions. So whatever the user sees must be the same on both, except for the fields in `TOTALS`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

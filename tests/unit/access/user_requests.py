@@ -1,7 +1,5 @@
 """Random requests to every interface, about a few keys."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Sequence

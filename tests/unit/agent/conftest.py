@@ -1,7 +1,5 @@
 """Runs agents in this process, connected to a member or to fake nodes with scripted replies."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The service, user and DNS queries that tests of the agent share."""
 
-from __future__ import annotations
-
 import dns.flags
 import dns.message
 import dns.rcode

@@ -1,7 +1,5 @@
 """Short forms of the API's requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

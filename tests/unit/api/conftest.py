@@ -1,7 +1,5 @@
 """A gRPC server for a member of a simulated cluster, and a client of it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Any

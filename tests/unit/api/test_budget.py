@@ -1,7 +1,5 @@
 """Simultaneous requests of many clients don't stall the event loop, and work that they share is done only once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

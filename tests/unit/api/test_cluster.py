@@ -1,7 +1,5 @@
 """The Cluster service, through a real gRPC server."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

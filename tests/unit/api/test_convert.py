@@ -1,7 +1,5 @@
 """Requests of the native API are converted to commands."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.api.convert import Converter

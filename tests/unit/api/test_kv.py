@@ -1,7 +1,5 @@
 """The KV service, through a real gRPC server."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 from google import protobuf

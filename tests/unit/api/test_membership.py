@@ -1,7 +1,5 @@
 """Membership changes and leadership transfers, through a real gRPC server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

@@ -1,7 +1,5 @@
 """Numbered writes beyond their session's window are refused before they reach the log, if that is safe."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

@@ -1,7 +1,5 @@
 """The Pipeline service, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

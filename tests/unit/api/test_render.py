@@ -1,7 +1,5 @@
 """Results are converted to messages."""
 
-from __future__ import annotations
-
 from coordinator.api import render
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import Cause, Event, KeyValue, Session, Stamp

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from coordinator.api.services import native_services
 from coordinator.catalog.catalog import Catalog
 from tests.support.bus import Bus

@@ -1,7 +1,5 @@
 """The Session service, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The reported sizes of prefixes match what counts towards the quota, however the measurement is divided up."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

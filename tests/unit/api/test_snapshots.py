@@ -1,7 +1,5 @@
 """A client downloads a snapshot, through a real gRPC server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

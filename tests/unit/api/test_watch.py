@@ -1,7 +1,5 @@
 """The Watch service, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the messages that watches get while they are idle, and while the member is overloaded."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Grouped watches of one stream, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 
 from coordinator.state.commands import Put, Write

@@ -1,7 +1,5 @@
 """A client of one watch stream."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

@@ -1,7 +1,5 @@
 """The audit log under floods, on full disks, and with files that are rotated, damaged or deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

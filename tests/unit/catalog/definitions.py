@@ -1,7 +1,5 @@
 """Builds the definitions of instances."""
 
-from __future__ import annotations
-
 from coordinator.state.commands import Put
 
 

@@ -1,7 +1,5 @@
 """The catalog follows the applied state one revision at a time, and is rebuilt if it misses events."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

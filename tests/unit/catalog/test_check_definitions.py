@@ -1,7 +1,5 @@
 """Health checks are parsed, or refused with a message that names the field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The catalog keeps in memory only the fields of a health check that are needed to validate it."""
 
-from __future__ import annotations
-
 import tracemalloc
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests which services count as dead, and that all members agree, whichever events each of them has witnessed."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

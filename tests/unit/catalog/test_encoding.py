@@ -1,7 +1,5 @@
 """Encoded keys and values are parsed as intended, and errors name the invalid field."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

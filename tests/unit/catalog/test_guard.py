@@ -1,7 +1,5 @@
 """Tests when the guard keeps instances whose sessions expire, with a real state machine and a simulated clock."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

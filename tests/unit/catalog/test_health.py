@@ -1,7 +1,5 @@
 """The state of an instance follows from its state key and its checks, by the same rules as in the client library."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An instance is listed as long as its running program has any Hold call open. These tests use a virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

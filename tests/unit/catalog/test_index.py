@@ -1,7 +1,5 @@
 """After any changes, the incrementally updated index equals an index that is rebuilt from all current keys."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import time

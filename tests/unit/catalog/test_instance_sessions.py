@@ -1,7 +1,5 @@
 """Sessions of failed registrations are closed, even if that takes several attempts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Keys and values are parsed by the same rules as in the client library; invalid ones are ignored."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

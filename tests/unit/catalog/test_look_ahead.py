@@ -1,7 +1,5 @@
 """Tests which instances the guard keeps when their sessions reach their deadlines one after another."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

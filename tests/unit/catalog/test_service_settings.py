@@ -1,7 +1,5 @@
 """Settings of services are parsed as in the client library; invalid ones are ignored."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

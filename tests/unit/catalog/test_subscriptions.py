@@ -1,7 +1,5 @@
 """Subscribers get each change once and in order, or start again from the current instances."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Optimistic writes from a member that lags behind."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Makes TLS handshakes between clients, nodes and members."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A CA with a user's certificate and a revocation list."""
 
-from __future__ import annotations
-
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 

@@ -1,7 +1,5 @@
 """The client port, the peer port and the client library accept and refuse the same corporate certificate chains."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

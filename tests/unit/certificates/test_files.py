@@ -1,7 +1,5 @@
 """Files of certificates that change, vanish or expire."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

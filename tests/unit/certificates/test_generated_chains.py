@@ -5,8 +5,6 @@ step and never go back, so we may miss a valid chain among cross-signed CAs. Tha
 refused. Where there is only one chain, we must find exactly that one.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Our parser reads generated certificates as `cryptography` does. SEED=5 repeats seed 5."""
 
-from __future__ import annotations
-
 import os
 import random
 import ssl

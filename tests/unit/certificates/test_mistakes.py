@@ -1,7 +1,5 @@
 """Mistakes in renewed certificate files are refused or logged, with their cause."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -3,8 +3,6 @@
 tests/cluster/test_trust.py uses the command on a running cluster.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

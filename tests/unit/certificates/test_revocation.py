@@ -1,7 +1,5 @@
 """Tests certificate revocation lists (CRLs) in the CA file."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 

@@ -1,7 +1,5 @@
 """Tests what a node reports about its certificates."""
 
-from __future__ import annotations
-
 import time
 
 import httpx

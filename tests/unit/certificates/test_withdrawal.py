@@ -1,7 +1,5 @@
 """Trust that an operator withdraws is withdrawn, and a certificate is renewed, whatever else is in the files."""
 
-from __future__ import annotations
-
 import os
 import ssl
 

@@ -1,7 +1,5 @@
 """Runs probes, and plays the servers that they check."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

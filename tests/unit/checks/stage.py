@@ -1,7 +1,5 @@
 """Nodes and targets of health checks in one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

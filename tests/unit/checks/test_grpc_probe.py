@@ -1,7 +1,5 @@
 """Health checks over gRPC, against a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

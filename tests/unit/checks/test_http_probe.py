@@ -1,7 +1,5 @@
 """Health checks over HTTP, against a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

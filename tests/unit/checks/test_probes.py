@@ -1,7 +1,5 @@
 """A run of a check returns why it failed, and does not raise."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

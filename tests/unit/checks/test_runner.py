@@ -1,7 +1,5 @@
 """One node runs each health check and writes only changed results. If that node fails, another node takes over."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests when a check is due, and which results are written."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests when checks are due, and how many run at the same time."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A check result is written only if the node still holds the check's slot and the definition is unchanged."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.catalog.instances import Instance, InstanceState

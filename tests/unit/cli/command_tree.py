@@ -1,7 +1,5 @@
 """Walks through all commands of a program."""
 
-from __future__ import annotations
-
 import click
 
 

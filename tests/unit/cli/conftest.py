@@ -1,7 +1,5 @@
 """Runs coordctl without a cluster, with a client that returns prepared results and records its calls."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from typing import Any, Self

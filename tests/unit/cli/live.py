@@ -1,7 +1,5 @@
 """Runs coordctl against a cluster in this process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

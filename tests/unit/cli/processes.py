@@ -1,7 +1,5 @@
 """Helpers for tests in which `coordctl` runs a command."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

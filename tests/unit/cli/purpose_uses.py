@@ -1,7 +1,5 @@
 """What a program does with the permissions of each purpose."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

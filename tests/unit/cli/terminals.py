@@ -1,7 +1,5 @@
 """A pseudo-terminal with a shell, for tests of job control."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Users, roles and permissions on the command line, without a cluster."""
 
-from __future__ import annotations
-
 import io
 import sys
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """For commands and flags of `etcdctl` and `consul`, coordctl suggests its real equivalent, never a similar name."""
 
-from __future__ import annotations
-
 import re
 
 import click

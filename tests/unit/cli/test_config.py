@@ -1,7 +1,5 @@
 """The command `config` without a cluster; the examples in docs/guides/ test the rest."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """When a command waits for the effect of its change, and with which exit code it ends."""
 
-from __future__ import annotations
-
 import click
 import pytest
 from click.testing import CliRunner

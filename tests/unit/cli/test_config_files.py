@@ -1,7 +1,5 @@
 """`coordctl config push` and `pull` against nodes in this process, and the names of their files."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import PurePosixPath

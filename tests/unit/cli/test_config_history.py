@@ -1,7 +1,5 @@
 """The commands `config history`, `diff` and `rollback`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

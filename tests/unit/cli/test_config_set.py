@@ -1,7 +1,5 @@
 """The command `config set`, and the warning of `config put` about a file that is named like a profile."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

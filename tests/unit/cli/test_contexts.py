@@ -1,7 +1,5 @@
 """`coordctl context` and `--context`."""
 
-from __future__ import annotations
-
 import stat
 
 import pytest

@@ -3,8 +3,6 @@
 The cases differ in how a process has detached itself, and in how the script that started it ends.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -14,8 +14,6 @@ is a command, a colon, and its arguments, each of which the test replaces by an 
 A further line of the same command needs only the arguments that matter for it.
 """
 
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """coordctl with endpoints of two clusters."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

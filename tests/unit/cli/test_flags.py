@@ -1,7 +1,5 @@
 """`coordctl flag` against nodes in this process."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

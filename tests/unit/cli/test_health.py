@@ -3,8 +3,6 @@
 Faults of machines, such as wrong clocks and slow disks, are tested in tests/cluster/test_doctor.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Tests job control for a command that coordctl runs in an interactive shell, on a pseudo-terminal."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

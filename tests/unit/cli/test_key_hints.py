@@ -1,7 +1,5 @@
 """The hints of `get`, `del` and `ls` about similar keys, and other hints that ask the cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordctl import cluster, key_hints, readable

@@ -1,7 +1,5 @@
 """A command behaves the same when run directly, under flock, and under `coordctl lock` and `register`."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

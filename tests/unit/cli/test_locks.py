@@ -1,7 +1,5 @@
 """`coordctl lock` as a program, against nodes in this process."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`coordctl machine`, with real members."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

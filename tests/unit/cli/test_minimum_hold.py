@@ -1,7 +1,5 @@
 """`coordctl lock --hold-at-least`, against nodes in this process."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime, timedelta
 

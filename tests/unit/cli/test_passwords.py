@@ -1,7 +1,5 @@
 """The password is the first line of a password file, without any byte order mark or line ending."""
 
-from __future__ import annotations
-
 import io
 
 import click

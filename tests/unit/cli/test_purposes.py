@@ -1,7 +1,5 @@
 """Tests granting permissions by purpose, and the grants that error messages suggest, on an in-process cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

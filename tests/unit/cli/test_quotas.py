@@ -1,7 +1,5 @@
 """`coordctl quota` and `coordctl top`, without a cluster."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from coordinator_client import SessionRecord
 from tests.unit.cli.conftest import Coordctl
 

@@ -1,7 +1,5 @@
 """The figures that `coordctl top` gets from a node."""
 
-from __future__ import annotations
-
 import json
 
 from coordctl import quotas

@@ -1,7 +1,5 @@
 """Runs coordctl in a Python without the functions and modules that are documented as unavailable on Windows."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

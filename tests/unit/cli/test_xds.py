@@ -1,7 +1,5 @@
 """`coordctl xds bootstrap`, which connects to nothing."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Creates the accounts with which clients log in."""
 
-from __future__ import annotations
-
 from coordinator_client import aio
 
 WAIT_S = 10

@@ -1,7 +1,5 @@
 """Runs functions in forked children of the test process."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import os

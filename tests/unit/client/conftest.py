@@ -1,7 +1,5 @@
 """A small cluster in this process: in the event loop of the test for asyncio clients, in a thread for blocking ones."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack
 

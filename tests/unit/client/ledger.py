@@ -1,7 +1,5 @@
 """A scripted node that opens sessions, and records the numbers of all writes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

@@ -1,7 +1,5 @@
 """Faults between a client and its node: lost replies, and operations that overtake others."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from google.protobuf.message import Message

@@ -1,7 +1,5 @@
 """A server with scripted answers, for faults that are rare with real nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ Tests can fail and restore nodes and leaders without waiting for processes or el
 of the caller. `StageThread` runs a `Stage` in a thread, for the blocking client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

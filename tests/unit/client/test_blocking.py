@@ -1,7 +1,5 @@
 """The blocking client, which is generated from the asyncio client, behaves in the same way."""
 
-from __future__ import annotations
-
 import queue
 import threading
 

@@ -1,7 +1,5 @@
 """Interrupts each program at its first step, then at its second, and so on. No interruption may leak anything."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """The provider for OpenFeature. `tests/clients/test_openfeature.py` has the scenarios of its specification."""
 
-from __future__ import annotations
-
 import json
 import queue
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The blocking and the asyncio client export the same public names, and nothing else."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import subprocess

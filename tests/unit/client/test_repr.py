@@ -1,7 +1,5 @@
 """The `repr` of objects, for debuggers and logs: kind, name and state."""
 
-from __future__ import annotations
-
 import re
 
 import coordinator_client

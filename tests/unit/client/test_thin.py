@@ -1,7 +1,5 @@
 """A program only imports the parts of the library that it uses."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

@@ -1,7 +1,5 @@
 """The library's spans, as OpenTelemetry's real SDK exports them."""
 
-from __future__ import annotations
-
 import contextlib
 
 import httpx

@@ -1,7 +1,5 @@
 """Helpers for tests of locks, semaphores and elections: they read the queue, and intercept transactions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """HTTP servers of a small service, which respond with their name. Certain paths cause faults instead."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Sizes in messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_common.sizes import over_limit, size_text

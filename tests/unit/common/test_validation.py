@@ -1,7 +1,5 @@
 """Both variants of the client refuse invalid arguments with a clear message, before anything is sent."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

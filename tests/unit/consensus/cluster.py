@@ -1,7 +1,5 @@
 """Several real engines in one event loop, with disks in memory and links that a test can break."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Collection, Iterable

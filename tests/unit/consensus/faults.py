@@ -1,7 +1,5 @@
 """A disk in memory that can lose power, fail or block at any file operation."""
 
-from __future__ import annotations
-
 import random
 import threading
 

@@ -1,7 +1,5 @@
 """Tools for tests of the transport: free ports, recording listeners, and plain sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """One real engine; the test sends and receives the messages of all other members."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Frames and messages of one connection. test_transport.py tests which members may connect."""
 
-from __future__ import annotations
-
 import random
 import zlib
 

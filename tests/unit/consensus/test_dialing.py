@@ -1,7 +1,5 @@
 """How soon a broken connection is replaced, and how soon the end of another member's process is detected."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """TLS between members: which certificates are accepted, by both sides, and the transition from plain connections."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

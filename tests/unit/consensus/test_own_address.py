@@ -1,7 +1,5 @@
 """A member finds out whether its stored address leads to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """The atomic replacement of a folder's files."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
 """A minimal application for consensus, which records what was applied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 

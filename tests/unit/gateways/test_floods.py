@@ -1,7 +1,5 @@
 """A flood of connections with one request each starves neither accepted requests nor consensus, in any protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

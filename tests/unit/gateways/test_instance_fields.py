@@ -1,7 +1,5 @@
 """An instance field that is set through one interface can be read through the others (docs/reference/keys.md)."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """Histograms of durations."""
 
-from __future__ import annotations
-
 from coordinator.metrics.measures import Histogram
 
 

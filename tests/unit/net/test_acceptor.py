@@ -1,7 +1,5 @@
 """Connections count and are limited from the start of their TLS handshake, and are removed when it fails."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

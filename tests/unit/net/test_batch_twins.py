@@ -4,8 +4,6 @@ Two *twins*, each a member on a loop of its own, get the same random calls in th
 itself, and the other gets many in one write. Everything that clients and operators can observe must be equal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import math

@@ -1,7 +1,5 @@
 """A batch by itself, and in a pipeline. `test_batch_twins.py` compares batches with single calls."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

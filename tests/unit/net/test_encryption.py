@@ -1,7 +1,5 @@
 """TLS on both gRPC servers: versions, client certificates, renewal, and unusable files."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Sockets on every address of a host."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """Bytes that flow are progress, but bytes that only a kernel takes are not."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import select

@@ -1,7 +1,5 @@
 """Messages that are assembled from pre-encoded parts equal the messages that the protobuf library encodes."""
 
-from __future__ import annotations
-
 from google.protobuf.wrappers_pb2 import UInt64Value
 from hypothesis import given
 from hypothesis import strategies as st

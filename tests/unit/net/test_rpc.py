@@ -1,7 +1,5 @@
 """Tests the errors of RPC handlers, and RPC methods whose handler is split into two parts."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

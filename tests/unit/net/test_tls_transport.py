@@ -1,7 +1,5 @@
 """The TLS of client connections loses no data, passes on flow control, and leaves time for other work."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

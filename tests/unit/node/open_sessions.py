@@ -1,7 +1,5 @@
 """Opens and renews sessions on members in one process."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 
 import pytest

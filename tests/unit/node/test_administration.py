@@ -3,8 +3,6 @@
 The leader carries them out, and its reply is passed back unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

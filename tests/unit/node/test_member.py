@@ -1,7 +1,5 @@
 """A member serves linearizable reads, waits for revisions, compacts history and releases what is no longer needed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Messages between nodes can be encoded and decoded; invalid ones are rejected."""
 
-from __future__ import annotations
-
 import contextlib
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests which documents match a schema, and the errors for the others."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A schema applies to every write, even if documents and schemas change at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

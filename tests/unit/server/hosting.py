@@ -1,7 +1,5 @@
 """Runs a node with the toy gateway, and talks to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """A starting member founds a new cluster, joins a running cluster, or resumes from its data folder."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

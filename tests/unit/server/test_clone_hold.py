@@ -1,7 +1,5 @@
 """A clone holds back every gateway that calls other programs, and a restore names these programs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """With `auth_from_start`, a new node never serves clients without authentication."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from unittest.mock import AsyncMock, Mock

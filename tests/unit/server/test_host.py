@@ -1,7 +1,5 @@
 """Tests the features that the gateway host provides to every gateway, using the gateway in `toy.py` on a full node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

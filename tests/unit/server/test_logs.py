@@ -1,7 +1,5 @@
 """Logs as text and as JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

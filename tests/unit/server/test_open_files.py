@@ -1,7 +1,5 @@
 """The soft limit of open files is raised, or the connection limits are reduced."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """A starting node waits until its own host names resolve."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Tests what probes, clients and systemd see of a node that can't serve yet."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

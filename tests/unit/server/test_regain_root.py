@@ -1,7 +1,5 @@
 """`coordinator regain-root` and the node that answers it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -3,8 +3,6 @@
 tests/cluster/test_trust.py tests them on several nodes, and tests the command that revokes certificates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

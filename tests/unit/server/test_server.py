@@ -1,7 +1,5 @@
 """A whole node in this process: it starts, serves, stops, and recovers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Tests how the gateway host handles a stale member on behalf of a gateway that does not handle staleness itself."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Background tasks are restarted after errors, can be limited to the leader, and are stopped in reverse order."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from itertools import pairwise

@@ -4,8 +4,6 @@ Clients send lines: `login USER PASSWORD`, `put KEY VALUE`, or a key, for which 
 path is the key.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

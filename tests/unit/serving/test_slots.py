@@ -1,7 +1,5 @@
 """Nodes divide work into slots. A node holds its slots under a session, and only while that is certainly alive."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

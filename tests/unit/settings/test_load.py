@@ -1,7 +1,5 @@
 """Settings come from flags, the environment and a file; errors name the setting."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path

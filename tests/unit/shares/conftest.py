@@ -1,7 +1,5 @@
 """A member with the users ann, bob and eve, of whom ann may write below /a/ and bob below /b/."""
 
-from __future__ import annotations
-
 import contextlib
 from itertools import count
 

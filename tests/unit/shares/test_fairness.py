@@ -1,7 +1,5 @@
 """One user can't exhaust the resources that other users need, but a sole user may use all of them."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

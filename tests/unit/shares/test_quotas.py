@@ -1,7 +1,5 @@
 """The quotas of prefixes and users."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """Connections, streams, flags and webhooks are shared fairly, and quotas work through each interface of a real node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from functools import partial

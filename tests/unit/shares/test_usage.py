@@ -1,7 +1,5 @@
 """The usage report forgets deleted users, and does not hold the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

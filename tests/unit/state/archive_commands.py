@@ -1,7 +1,5 @@
 """Random commands for a state with an archive."""
 
-from __future__ import annotations
-
 from coordinator.state.commands import (
     Compact,
     DeleteRange,

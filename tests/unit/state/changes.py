@@ -1,7 +1,5 @@
 """Builds the changes of keys that the tests of this folder share."""
 
-from __future__ import annotations
-
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import Cause, Event, KeyValue
 

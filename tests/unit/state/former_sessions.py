@@ -1,7 +1,5 @@
 """Builds a state that was restored with sessions."""
 
-from __future__ import annotations
-
 from coordinator.state.commands import LeaderElected
 from coordinator.state.new_cluster import as_new_cluster
 from tests.unit.state.loading import load

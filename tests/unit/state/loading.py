@@ -1,7 +1,5 @@
 """Loads a state from its snapshot."""
 
-from __future__ import annotations
-
 from coordinator.state.machine import StateMachine
 
 

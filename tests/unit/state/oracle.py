@@ -4,8 +4,6 @@ It is written from the rules alone, so that it does not share mistakes with the 
 message.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator.state.commands import (

@@ -1,7 +1,5 @@
 """Users, roles and permissions."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from collections.abc import Iterator

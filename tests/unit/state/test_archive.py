@@ -1,7 +1,5 @@
 """The archive keeps versions of documents and flags after compaction, and reports when a version was dropped."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """Flags and lock indexes of keys."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

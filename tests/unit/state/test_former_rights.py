@@ -1,7 +1,5 @@
 """Whether a catalog entry takes effect depends on all rights that its author has had since writing it."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

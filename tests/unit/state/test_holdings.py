@@ -1,7 +1,5 @@
 """Tests the accounting of the resources that each user holds, and the counters for sequence numbers."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The containers for keys behave like a dict and a sorted list, but consist of small parts internally."""
 
-from __future__ import annotations
-
 import gc
 import random
 

@@ -1,7 +1,5 @@
 """Alarms that operators raise."""
 
-from __future__ import annotations
-
 from coordinator.state.commands import SetAlarm, UseVersion
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import RaisedAlarm

@@ -1,7 +1,5 @@
 """Limits on the work of one command, and on the stored results of one session."""
 
-from __future__ import annotations
-
 import time
 
 import msgspec

@@ -1,7 +1,5 @@
 """Compares the state machine with the model in oracle.py, over random commands."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import example, given

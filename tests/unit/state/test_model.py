@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from coordinator.state.model import Cause
 from coordinator_client.pb import common_pb2
 

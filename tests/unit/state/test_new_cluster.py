@@ -1,7 +1,5 @@
 """Tests converting the state of one cluster into the initial state of a new cluster."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

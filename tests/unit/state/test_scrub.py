@@ -1,7 +1,5 @@
 """A scrub detects records that changed without a command, and nothing else."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 from typing import Any

@@ -1,7 +1,5 @@
 """Keys that outlive their session. test_machine_properties.py compares random commands with the model."""
 
-from __future__ import annotations
-
 from coordinator.state.commands import (
     Command,
     DeleteRange,

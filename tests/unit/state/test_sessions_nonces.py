@@ -1,7 +1,5 @@
 """A retry of a numbered write gets its result; another write with the same number is refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.state.commands import LeaderElected, Put, RequestId, SessionOpen, UseVersion, Write

@@ -1,7 +1,5 @@
 """Keys are loaded from a snapshot in bulk, with the same result as if they were written one by one."""
 
-from __future__ import annotations
-
 import random
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """A snapshot that is written in parts while the machine applies commands equals one that is written at once."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

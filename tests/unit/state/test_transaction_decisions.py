@@ -1,7 +1,5 @@
 """Puts that keep the value or session of a key, and transactions that evaluate all compares first."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.state.commands import (

@@ -1,7 +1,5 @@
 """A single put, with or without a preceding compare, takes a fast path that gives the same result."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

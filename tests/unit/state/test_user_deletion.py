@@ -1,7 +1,5 @@
 """A new user with the name of a deleted user inherits nothing that the deleted user owned."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

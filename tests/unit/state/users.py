@@ -1,7 +1,5 @@
 """Creates users, and acts as them."""
 
-from __future__ import annotations
-
 from coordinator.state.commands import (
     AddUser,
     ChangeAccounts,

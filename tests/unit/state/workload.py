@@ -4,8 +4,6 @@ There are two ways to generate them: Hypothesis strategies, which shrink well bu
 with a seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Iterator
 

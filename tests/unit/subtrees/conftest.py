@@ -1,7 +1,5 @@
 """A member with the HTTP API and the service for subtrees, in this process, and `coordctl` on a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

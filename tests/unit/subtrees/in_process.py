@@ -1,7 +1,5 @@
 """Calls the service for subtrees without a connection."""
 
-from __future__ import annotations
-
 
 class InProcess:
     """Stands in for the worker processes, which are slow to start."""

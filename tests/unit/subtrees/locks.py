@@ -1,7 +1,5 @@
 """A lock in each protocol, used as the clients of that protocol use it."""
 
-from __future__ import annotations
-
 import itertools
 from abc import ABC, abstractmethod
 

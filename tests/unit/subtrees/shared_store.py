@@ -3,8 +3,6 @@
 It knows the kind of a key from the name that it gave the key, and not from the table of the product.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -3,8 +3,6 @@
 `files/` has the unchanged output of `consul kv export` (1.7.3) and `etcdctl get --prefix /shop/ -w json` (3.4.23).
 """
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

@@ -4,8 +4,6 @@
 its exact result, also if replies are late or lost. SEED=5 repeats seed 5.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

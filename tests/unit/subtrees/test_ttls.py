@@ -1,7 +1,5 @@
 """A key with a TTL can be restored, although its session has ended with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.errors import RequestError

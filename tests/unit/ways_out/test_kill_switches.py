@@ -1,7 +1,5 @@
 """Flags can be turned off even when the cluster is full, but this exception can't be used to add unlimited data."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 `tests/unit/shares/table/` tests the rules with the writers of these markers, through every interface.
 """
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

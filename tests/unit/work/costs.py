@@ -1,7 +1,5 @@
 """Counts the calls and the allocated bytes of a block."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import tracemalloc

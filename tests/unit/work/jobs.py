@@ -1,7 +1,5 @@
 """Functions that the tests run in worker processes."""
 
-from __future__ import annotations
-
 import os
 
 from coordinator.errors import invalid

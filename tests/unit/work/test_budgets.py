@@ -4,8 +4,6 @@ Steps are counted twice: by the work budgets of the code, and by these tests, wh
 calls. So work that a budget overlooks also fails a test.
 """
 
-from __future__ import annotations
-
 import json
 import random
 

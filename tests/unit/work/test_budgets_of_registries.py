@@ -1,7 +1,5 @@
 """Large, deep and repetitive registrations, filters and paths take steps and memory in proportion to their size."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

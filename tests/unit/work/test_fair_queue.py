@@ -1,7 +1,5 @@
 """Users take turns in the queue, however much work one of them adds."""
 
-from __future__ import annotations
-
 from coordinator.work.fair_queue import FairQueue
 
 

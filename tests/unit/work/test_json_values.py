@@ -1,7 +1,5 @@
 """The values in a JSON text are counted without parsing the text."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A lock can pass through many waiters in one event loop iteration, and keeps working if waiters are cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

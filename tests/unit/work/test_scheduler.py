@@ -1,7 +1,5 @@
 """Work has a time budget in each iteration of the event loop, users take turns, and excess work is refused."""
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import ContextVar
 

@@ -1,7 +1,5 @@
 """A stall of the event loop is counted, and the log names its cause."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

@@ -1,7 +1,5 @@
 """Worker processes have limits, and users take turns."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -4,8 +4,6 @@ Times, zxids and session ids differ between the systems. So zxids are compared b
 numbers in the program. Times must only be consistent with the zxids.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A real ZooKeeper as a separate process: Debian's, or a newer one from Maven Central."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

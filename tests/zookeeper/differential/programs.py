@@ -1,7 +1,5 @@
 """Random programs of several sessions. Each works below a znode of its own, so that many can run at a time."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import random

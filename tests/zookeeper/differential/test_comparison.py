@@ -4,8 +4,6 @@
 its seed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A client that decodes every byte of ZooKeeper's replies and events, and keeps them in their order."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The part of the client for users, roles and permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

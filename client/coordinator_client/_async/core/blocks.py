@@ -1,7 +1,5 @@
 """Base classes for the client's context managers and iterators, and the flag `lost` of sessions and locks."""
 
-from __future__ import annotations
-
 import functools
 import math
 import weakref

@@ -3,8 +3,6 @@
 If a callback returns a coroutine, the client either runs that coroutine or reports an error. It never ignores it.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from typing import Any

@@ -8,8 +8,6 @@ opens a resource runs in an `OnFailure` block, and code that releases a resource
 has the reasons.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Tracks which cluster a client belongs to, and handles a node that turns out to belong to another cluster."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Protocol

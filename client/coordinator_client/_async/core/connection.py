@@ -3,8 +3,6 @@
 An endpoint is the address of a node, and a link is the client's connection to one endpoint.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """When a call or a wait has to end."""
 
-from __future__ import annotations
-
 from coordinator_client._process.clock import LAST_LOOK_S, overslept
 from coordinator_client._transport import io_async as io
 from coordinator_common import validation

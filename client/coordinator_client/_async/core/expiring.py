@@ -4,8 +4,6 @@ That session ends as soon as its last key is deleted or leaves it, through any i
 session ends after 10 seconds; a new leader starts that time again.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Waits for a certain change of keys by watching them, without polling."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator_client import errors

@@ -1,7 +1,5 @@
 """The part of the client for keys: reads, writes, transactions and watches."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncGenerator, Callable
 

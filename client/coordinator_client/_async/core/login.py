@@ -1,7 +1,5 @@
 """Logs a client in when it first needs a token, and again when its token is not valid any more."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from coordinator_client._async.core.single_flight import SingleFlight

@@ -3,8 +3,6 @@
 Code that can do without some keys asks here first, because a refused attempt would leave an entry in the audit log.
 """
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 The client uses this for new service registrations.
 """
 
-from __future__ import annotations
-
 import math
 
 from coordinator_client._process import forks

@@ -1,7 +1,5 @@
 """Sessions, which are kept alive in the background."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Callable, Mapping

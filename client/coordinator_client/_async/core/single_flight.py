@@ -1,7 +1,5 @@
 """Lets one caller do work that several callers need, while the others wait until it is done."""
 
-from __future__ import annotations
-
 from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
 

@@ -4,8 +4,6 @@ A node ends a stream whose token has expired. Watches and keep-alives then conti
 a subscription would miss the messages in between.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator_client import errors

@@ -1,7 +1,5 @@
 """`Txn`, which builds a transaction and commits it."""
 
-from __future__ import annotations
-
 from typing import NoReturn, Self
 
 from coordinator_client._async.core.connection import Connection

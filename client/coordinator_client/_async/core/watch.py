@@ -4,8 +4,6 @@ Many watches share one stream to a node, and a watch's place on that stream is i
 from the moment at which it confirms the start of the watch until the subscription ends.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random

@@ -4,8 +4,6 @@ A probe is a request that only checks whether the node still answers on the stre
 watch: events, a part of a snapshot, or a progress report that tells which revision the node has reached.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

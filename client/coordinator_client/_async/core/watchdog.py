@@ -1,7 +1,5 @@
 """Checks a program's sessions against the clock, so that their loss is reported even if the keep-alives hang."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable

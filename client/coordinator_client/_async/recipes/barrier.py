@@ -1,7 +1,5 @@
 """Barriers: programs wait at a barrier until it is opened, or until all participants have arrived."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import TracebackType
 from typing import Self

@@ -1,7 +1,5 @@
 """Subscriptions to publish/subscribe channels. A subscription continues on another node when its node fails."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence

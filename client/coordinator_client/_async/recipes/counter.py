@@ -1,7 +1,5 @@
 """Counters: numbers in the cluster that many programs can add to."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """Elections: one of several candidates leads, and every program can see which one."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable

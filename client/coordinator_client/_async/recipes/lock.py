@@ -6,8 +6,6 @@ which deletes the key. The *fence* (fencing token) of a holder is the revision a
 `lock_rules` has the layout of the keys, and decides whom a contender waits for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from types import TracebackType

@@ -4,8 +4,6 @@ A program either *takes* an item, which removes it at once, or *claims* it, whic
 item that is not claimed is *free*.
 """
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass, replace
 from types import TracebackType

@@ -4,8 +4,6 @@ A session's TTL can't exceed `session_ttl_ms_max`. So if `keep_s` is within a te
 expire up to 1 % early.
 """
 
-from __future__ import annotations
-
 from coordinator_client import errors
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._async.core.deadline import Deadline

@@ -1,7 +1,5 @@
 """Topics: messages that are stored, so that readers can continue where they left off."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import deque

@@ -3,8 +3,6 @@
 A TTL check is a health check whose result the program reports itself, and must report again within a TTL.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 The settings contain the service's proxies: addresses that discovery returns in place of the service's instances.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from coordinator_client import errors

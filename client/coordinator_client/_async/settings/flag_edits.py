@@ -1,7 +1,5 @@
 """Changes the definition of a feature flag without undoing changes that others have made to the flag."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

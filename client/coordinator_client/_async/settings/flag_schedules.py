@@ -4,8 +4,6 @@ A rollout gives a feature to a percentage of users. Its schedule is a list of ti
 cluster removes those steps if, for example, a write lowers the percentage.
 """
 
-from __future__ import annotations
-
 from itertools import takewhile
 
 from coordinator_client import errors

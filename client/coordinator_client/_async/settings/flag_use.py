@@ -1,7 +1,5 @@
 """Reports to the cluster which feature flags a program evaluates, by storing each flag's time of last use."""
 
-from __future__ import annotations
-
 import time
 
 from coordinator_client import errors

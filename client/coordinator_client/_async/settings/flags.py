@@ -1,7 +1,5 @@
 """Feature flags. The client keeps a copy of their definitions, and evaluates them locally."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import difflib

@@ -1,7 +1,5 @@
 """A copy of all keys with a prefix, kept up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Self
 

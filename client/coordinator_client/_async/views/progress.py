@@ -1,7 +1,5 @@
 """Lets a program wait until a local copy, such as a cache, has reached a revision."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from coordinator_client import errors

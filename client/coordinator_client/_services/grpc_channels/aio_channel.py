@@ -7,8 +7,6 @@ sub-channel (the real gRPC channel to the instance). The function that does both
 the context variable `_begin`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ The channel only chooses an instance for each call. grpcio then makes the call o
 a real gRPC channel to the instance.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

@@ -1,7 +1,5 @@
 """A call that failed because no instance could be called."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NoReturn, Self
 

@@ -4,8 +4,6 @@ An interceptor may return a plain iterator in place of grpcio's call. A balanced
 and how it ends, and to cancel it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Self

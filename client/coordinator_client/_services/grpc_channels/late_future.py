@@ -1,7 +1,5 @@
 """The future of a call on a blocking balanced channel. The call may first have to wait for a service instance."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

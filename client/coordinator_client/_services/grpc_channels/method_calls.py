@@ -1,7 +1,5 @@
 """The base class of the multi-callables (gRPC's objects for calling one method) of both balanced channels."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator_client._services.grpc_channels.subchannels import Pick

@@ -1,7 +1,5 @@
 """Tells from the status of a call whether the instance failed, and whether the call may go to another instance."""
 
-from __future__ import annotations
-
 import grpc
 
 from coordinator_common.addresses import split_port

@@ -7,8 +7,6 @@ This module does no input or output. It is not thread-safe: the blocking channel
 module.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from typing import Any

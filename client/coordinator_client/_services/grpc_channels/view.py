@@ -1,7 +1,5 @@
 """How gRPC channels and HTTP transports read a view: a local copy of a service's instances. Needs no grpcio."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Protocol
 

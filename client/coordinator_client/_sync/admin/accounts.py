@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/admin/accounts.py by scripts/unasync.py; edit that file instead.
 """The part of the client for users, roles and permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

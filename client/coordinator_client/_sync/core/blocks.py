@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/blocks.py by scripts/unasync.py; edit that file instead.
 """Base classes for the client's context managers and iterators, and the flag `lost` of sessions and locks."""
 
-from __future__ import annotations
-
 import functools
 import math
 import weakref

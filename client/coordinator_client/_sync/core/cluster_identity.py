@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/cluster_identity.py by scripts/unasync.py; edit that file instead.
 """Tracks which cluster a client belongs to, and handles a node that turns out to belong to another cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/deadline.py by scripts/unasync.py; edit that file instead.
 """When a call or a wait has to end."""
 
-from __future__ import annotations
-
 from coordinator_client._process.clock import LAST_LOOK_S, overslept
 from coordinator_client._transport import io_sync as io
 from coordinator_common import validation

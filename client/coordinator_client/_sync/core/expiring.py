@@ -5,8 +5,6 @@ That session ends as soon as its last key is deleted or leaves it, through any i
 session ends after 10 seconds; a new leader starts that time again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from coordinator_client import errors

@@ -15,8 +15,6 @@ count as unconfirmed until a node answers for them on a stream that was opened b
 ended, the client gives the sessions up.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol

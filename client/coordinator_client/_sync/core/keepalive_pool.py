@@ -5,8 +5,6 @@ Sessions are at risk when the nodes have many clients, and keep-alives are unans
 want to resume then wait, so that the nodes can handle the keep-alives first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator_client._model.keepalive_schedule import Lifetime

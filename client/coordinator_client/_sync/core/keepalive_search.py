@@ -8,8 +8,6 @@ For example, with a TTL of 10 s, the client leaves a silent node at 5.3 s. If th
 probes begin. The client keeps trying the nodes in turn meanwhile.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/key_changes.py by scripts/unasync.py; edit that file instead.
 """Waits for a certain change of keys by watching them, without polling."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator_client import errors

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/keys.py by scripts/unasync.py; edit that file instead.
 """The part of the client for keys: reads, writes, transactions and watches."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Callable, Generator
 

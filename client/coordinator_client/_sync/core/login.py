@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/login.py by scripts/unasync.py; edit that file instead.
 """Logs a client in when it first needs a token, and again when its token is not valid any more."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from coordinator_client._model import calls

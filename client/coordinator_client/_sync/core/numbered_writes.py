@@ -6,8 +6,6 @@ the client acknowledges it, and answers a repeated write with that result. Each 
 value that tells it apart from a write that a copy of this process (a fork or a clone) sends under the same number.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import os

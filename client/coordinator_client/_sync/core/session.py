@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/session.py by scripts/unasync.py; edit that file instead.
 """Sessions, which are kept alive in the background."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Mapping
 from typing import Self

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/single_flight.py by scripts/unasync.py; edit that file instead.
 """Lets one caller do work that several callers need, while the others wait until it is done."""
 
-from __future__ import annotations
-
 from coordinator_client._process import forks
 from coordinator_client._transport import io_sync as io
 

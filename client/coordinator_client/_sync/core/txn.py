@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/txn.py by scripts/unasync.py; edit that file instead.
 """`Txn`, which builds a transaction and commits it."""
 
-from __future__ import annotations
-
 from typing import NoReturn, Self
 
 from coordinator_client._model import calls

@@ -5,8 +5,6 @@ Many watches share one stream to a node, and a watch's place on that stream is i
 from the moment at which it confirms the start of the watch until the subscription ends.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import sys

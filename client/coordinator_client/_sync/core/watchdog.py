@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/core/watchdog.py by scripts/unasync.py; edit that file instead.
 """Checks a program's sessions against the clock, so that their loss is reported even if the keep-alives hang."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

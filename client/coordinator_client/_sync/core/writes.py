@@ -9,8 +9,6 @@ process that opened the client's sessions. The sessions are then "unconfirmed" u
 to this process, and writes wait for that.
 """
 
-from __future__ import annotations
-
 from google.protobuf.message import Message
 
 from coordinator_client import errors

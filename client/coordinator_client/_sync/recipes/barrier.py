@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/recipes/barrier.py by scripts/unasync.py; edit that file instead.
 """Barriers: programs wait at a barrier until it is opened, or until all participants have arrived."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import TracebackType
 from typing import Self

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/recipes/channels.py by scripts/unasync.py; edit that file instead.
 """Subscriptions to publish/subscribe channels. A subscription continues on another node when its node fails."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/recipes/counter.py by scripts/unasync.py; edit that file instead.
 """Counters: numbers in the cluster that many programs can add to."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/recipes/election.py by scripts/unasync.py; edit that file instead.
 """Elections: one of several candidates leads, and every program can see which one."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Self

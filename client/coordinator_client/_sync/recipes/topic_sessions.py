@@ -5,8 +5,6 @@ A session's TTL can't exceed `session_ttl_ms_max`. So if `keep_s` is within a te
 expire up to 1 % early.
 """
 
-from __future__ import annotations
-
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.values import PutResult

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/recipes/topics.py by scripts/unasync.py; edit that file instead.
 """Topics: messages that are stored, so that readers can continue where they left off."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable

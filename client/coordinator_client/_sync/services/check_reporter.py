@@ -4,8 +4,6 @@
 A TTL check is a health check whose result the program reports itself, and must report again within a TTL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from google.protobuf.message import Message

@@ -11,8 +11,6 @@ A client *updates* its instance by opening a second registration with the same i
 registrations then count as the same run. `coordinator_common.services.reregistration` has the rules for runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import logging

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/settings/flag_edits.py by scripts/unasync.py; edit that file instead.
 """Changes the definition of a feature flag without undoing changes that others have made to the flag."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

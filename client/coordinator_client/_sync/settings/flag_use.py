@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/settings/flag_use.py by scripts/unasync.py; edit that file instead.
 """Reports to the cluster which feature flags a program evaluates, by storing each flag's time of last use."""
 
-from __future__ import annotations
-
 import time
 
 from coordinator_client import errors

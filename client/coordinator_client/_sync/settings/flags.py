@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/settings/flags.py by scripts/unasync.py; edit that file instead.
 """Feature flags. The client keeps a copy of their definitions, and evaluates them locally."""
 
-from __future__ import annotations
-
 import copy
 import difflib
 from collections.abc import Callable, Iterable, Mapping, Sequence

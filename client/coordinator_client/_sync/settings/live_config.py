@@ -6,8 +6,6 @@ converted to the program's type of settings. A *fault* is an error in the config
 the cluster for operators to see.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -5,8 +5,6 @@ A report contains either an error in the configuration, or the version of the co
 Reports of the version are called *routine* reports.
 """
 
-from __future__ import annotations
-
 import random
 import secrets
 from collections.abc import Callable

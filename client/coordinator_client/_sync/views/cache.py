@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/views/cache.py by scripts/unasync.py; edit that file instead.
 """A copy of all keys with a prefix, kept up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Self
 

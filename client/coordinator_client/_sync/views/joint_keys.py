@@ -9,8 +9,6 @@ second watch asks its node which revision it has reached. The reader sees revisi
 it too. The second watch learns that either from the node's answer, or from an event of revision 9.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 

@@ -1,8 +1,6 @@
 # Generated from coordinator_client/_async/views/progress.py by scripts/unasync.py; edit that file instead.
 """Lets a program wait until a local copy, such as a cache, has reached a revision."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from coordinator_client import errors

@@ -4,8 +4,6 @@
 A view is a local copy of some of the cluster's keys. With the file, a program can start while no node can be reached.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Sequence
 from pathlib import Path

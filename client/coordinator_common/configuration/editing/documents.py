@@ -1,7 +1,5 @@
 """Makes an edit in a stored document of any format, and checks with the programs' reader that nothing else changed."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Describes a change of one property, which the editors of all formats take."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any

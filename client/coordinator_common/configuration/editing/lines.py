@@ -1,7 +1,5 @@
 """Edits `.properties` and `.env` files, whose parsers return the original text of each entry."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ The type depends on the value that the profile had:
   `007`, `1.10`, `no`, `null`, an empty value, or a number from 2**53.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any

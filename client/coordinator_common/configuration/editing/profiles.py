@@ -9,8 +9,6 @@ beside that value. Outside `logging.level` this brings a warning, because a prog
 them as keys of a mapping.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

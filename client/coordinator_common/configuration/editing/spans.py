@@ -1,7 +1,5 @@
 """Finds where the keys and values of a valid YAML or JSON document begin and end in its text."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Edits TOML documents with tomlkit, because the parser of the standard library gives no positions."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from contextlib import suppress

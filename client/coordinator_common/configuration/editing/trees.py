@@ -1,7 +1,5 @@
 """Edits YAML and JSON documents, by replacing only the characters of one value or entry."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

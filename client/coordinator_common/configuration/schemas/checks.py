@@ -1,7 +1,5 @@
 """Checks whether a document fits its JSON Schema."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ just as when a program loads the document into its settings class. The schema th
 that programs get.
 """
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import unquote
 

@@ -5,8 +5,6 @@ policies. A token with policies gets such a user too. The ids of policies and ro
 names. A token's permissions depend only on the accounts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import uuid

@@ -4,8 +4,6 @@ The two rules are stored as permissions on special keys. Such a permission count
 Otherwise, any user who may write all keys would become an administrator.
 """
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from coordinator.access.user_node import UserNode

@@ -4,8 +4,6 @@ Clients can't send the token's real secret. The token therefore applies only whe
 missing token. Other APIs, and members of older releases, still refuse callers without a token.
 """
 
-from __future__ import annotations
-
 from aiohttp import hdrs, web
 
 from coordinator.access import tokens

@@ -1,7 +1,5 @@
 """Verifies a JWT against an auth method's configuration, and extracts its claims. Runs in a worker process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from typing import Any

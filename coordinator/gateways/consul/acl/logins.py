@@ -3,8 +3,6 @@
 Their callers have no right to change accounts, so tokens are created and deleted as the system user.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

@@ -3,8 +3,6 @@
 All of them need the role root, or a token whose policy has Consul's `acl` rule.
 """
 
-from __future__ import annotations
-
 import re
 import uuid
 from functools import partial

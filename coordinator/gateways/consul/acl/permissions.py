@@ -7,8 +7,6 @@ This only works within one policy, because each token may combine different poli
 refuses a combination in which one policy would have to restrict another.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The endpoints `acl/policy…` and `acl/role…`. All need the role root, or a policy with Consul's `acl` rule."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -5,8 +5,6 @@ hash is stored in a role, which only root can change. This hash is called the *s
 seal is ignored, even if it is an earlier version that was once valid.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from coordinator.access import replacements

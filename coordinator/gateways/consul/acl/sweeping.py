@@ -9,8 +9,6 @@ until all deletions proposed so far are applied (`accounts.wait_for_sweep`). If 
 creates it again before replying.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -3,8 +3,6 @@
 Each templated policy or identity in use is stored as a role, whose name contains the template and its variable.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

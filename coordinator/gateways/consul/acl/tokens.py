@@ -4,8 +4,6 @@ Every token acts as a user of the cluster. A token with policies gets a dedicate
 token with a Consul role acts as the user that stores the role. A token can also name an existing user.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import uuid

@@ -4,8 +4,6 @@ In Consul, these endpoints describe the machine on which the agent runs. Here th
 request comes. Consul calls such a machine a node.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 

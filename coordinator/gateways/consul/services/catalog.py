@@ -1,7 +1,5 @@
 """Consul's endpoints `catalog/…`, which list, register and deregister nodes and services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -3,8 +3,6 @@
 Any user who may see a host may read its coordinate. The user who owns the host may set it.
 """
 
-from __future__ import annotations
-
 import math
 
 import msgspec

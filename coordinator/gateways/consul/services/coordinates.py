@@ -1,7 +1,5 @@
 """Stores the network coordinates that clients have set for Consul nodes. The cluster measures none itself."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

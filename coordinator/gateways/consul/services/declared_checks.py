@@ -1,7 +1,5 @@
 """Converts the check definitions of Consul's clients to the catalog's format (docs/reference/keys.md)."""
 
-from __future__ import annotations
-
 import base64
 import socket
 import string

@@ -1,7 +1,5 @@
 """Finds the instances that a query asks for, the query's Consul index, and the keys to watch for changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

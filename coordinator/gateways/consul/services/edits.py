@@ -5,8 +5,6 @@ services inherit the address and the health of that record. The *author* of an i
 definition; see `catalog/ownership.py`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 If the request reported success, the instance would stay listed without anybody noticing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from coordinator.catalog.encoding import definition_key

@@ -4,8 +4,6 @@ A selector is a path of fields, such as `Service.Tags`. The fields must exist in
 path leads through a list, a comparison is true if it is true for any element.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Sequence

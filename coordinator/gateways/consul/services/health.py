@@ -1,7 +1,5 @@
 """Consul's endpoints `health/…`, which list instances and checks with their health."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from aiohttp import web

@@ -4,8 +4,6 @@ Each path, except CLUSTER and DNS, ends with the name of the host. The parameter
 two agents from using the same host name.
 """
 
-from __future__ import annotations
-
 from msgspec import field
 
 from coordinator.gateways.consul.documents import Document

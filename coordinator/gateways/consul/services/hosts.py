@@ -1,7 +1,5 @@
 """The endpoints through which agents keep their hosts in the catalog; `host_protocol.py` describes them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import zlib

@@ -3,8 +3,6 @@
 The queries are stored as keys, so a user needs rights to those keys in order to list or change queries.
 """
 
-from __future__ import annotations
-
 import random
 import uuid
 from collections.abc import Iterator, Sequence

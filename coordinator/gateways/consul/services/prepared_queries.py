@@ -1,7 +1,5 @@
 """Consul's prepared queries: their storage, lookup by name, and selection of instances. Used by HTTP and DNS."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache

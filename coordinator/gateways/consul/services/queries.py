@@ -1,7 +1,5 @@
 """Helpers for the endpoints that list nodes, services and checks: request filters, and encoding of JSON lists."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import chain

@@ -1,7 +1,5 @@
 """The Consul-specific data of an instance, which is stored in the field `own` of the instance's definition."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

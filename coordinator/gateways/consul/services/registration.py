@@ -1,7 +1,5 @@
 """The endpoints `agent/…` that register and change the services and checks of the caller's machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

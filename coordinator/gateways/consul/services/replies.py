@@ -1,7 +1,5 @@
 """Presents the catalog's instances, whichever API registered them, as Consul's nodes, services and checks."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterable
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The bodies of requests that register services, nodes and checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The routing table of Consul's endpoints for services, nodes and checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from coordinator.gateways.consul.calls import Route

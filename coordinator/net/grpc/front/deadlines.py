@@ -1,7 +1,5 @@
 """Enforces the deadlines of all calls with a single timer, because most calls end long before their deadline."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

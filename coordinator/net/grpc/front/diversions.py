@@ -3,8 +3,6 @@
 See `rpc.DivertibleStream`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 GREETING_DELAY_S = 0.6

@@ -4,8 +4,6 @@ Over TLS, clients that support both versions of HTTP negotiate HTTP/2, whatever 
 part of this module translates between the two versions (RFC 9112); the second part carries a request and its response.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Detects clients that are gone without closing their connection, and clients that don't read."""
 
-from __future__ import annotations
-
 import enum
 
 from coordinator.net.grpc.common import KEEP_ALIVE_S, KEEP_ALIVE_TIMEOUT_S

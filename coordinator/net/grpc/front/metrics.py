@@ -1,7 +1,5 @@
 """Counters of the default gRPC server, and their export to `/metrics`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

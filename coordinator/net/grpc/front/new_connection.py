@@ -1,7 +1,5 @@
 """Handles a new connection until its first bytes show whether the client uses HTTP/2, HTTP/1 or neither."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from typing import cast

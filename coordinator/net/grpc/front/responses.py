@@ -4,8 +4,6 @@ The fields follow the protocol document "gRPC over HTTP2". No block uses HPACK's
 connections, so the same bytes can be sent to every client.
 """
 
-from __future__ import annotations
-
 import base64
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """The front: the built-in, default gRPC server, which runs on our own implementation of HTTP/2."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

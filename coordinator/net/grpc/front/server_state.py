@@ -1,7 +1,5 @@
 """The state that all connections of a server share: methods, limits, open connections, and scheduled writes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

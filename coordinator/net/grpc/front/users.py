@@ -4,8 +4,6 @@ Each call is charged to its own user, because a proxy may put the calls of all i
 connection itself is charged to the first user who makes a call on it.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sized
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Short forms of the API's requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator_client.pb import registry_pb2 as pb

@@ -1,7 +1,5 @@
 """Tests the gRPC method Hold, which keeps an instance registered as long as the call is open."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

@@ -1,7 +1,5 @@
 """Instances, checks, filters and changes, converted to messages and back."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

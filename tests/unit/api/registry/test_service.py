@@ -1,7 +1,5 @@
 """Register, Deregister and SetState, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

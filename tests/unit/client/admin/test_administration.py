@@ -1,7 +1,5 @@
 """Administration of the cluster through the client library."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator import errors

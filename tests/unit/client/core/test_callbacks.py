@@ -1,7 +1,5 @@
 """A callback that is a coroutine is run or refused, never dropped."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 

@@ -1,7 +1,5 @@
 """Tests the background work that cleans up after interrupted operations: what it must avoid, and must wait for."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

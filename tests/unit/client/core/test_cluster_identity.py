@@ -1,7 +1,5 @@
 """Tests which cluster a client belongs to, even if its endpoints belong to several."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

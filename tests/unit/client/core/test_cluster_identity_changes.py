@@ -1,7 +1,5 @@
 """A cluster is replaced or restored from a backup while programs run, or endpoints belong to several clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

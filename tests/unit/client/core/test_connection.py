@@ -1,7 +1,5 @@
 """Tests which endpoint a call uses, when it is retried, and which errors a program gets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

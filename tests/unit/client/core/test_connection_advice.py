@@ -3,8 +3,6 @@
 It has one connection while idle, reconnects after a random delay, and later returns to its original node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """Using an asyncio client in another event loop raises a clear error, and does no harm."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable

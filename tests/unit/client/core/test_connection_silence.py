@@ -1,7 +1,5 @@
 """A client leaves a paused node at once if the others have elected another leader."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

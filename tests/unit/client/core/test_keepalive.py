@@ -1,7 +1,5 @@
 """Keep-alives of several sessions of one client."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

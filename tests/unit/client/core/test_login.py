@@ -1,7 +1,5 @@
 """Users of the client library: login, revoked rights, changed passwords, and turning authentication on and off."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor

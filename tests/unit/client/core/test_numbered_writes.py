@@ -1,7 +1,5 @@
 """Numbered writes that are retried: which numbers reach the cluster, and which results the program gets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Numbered writes under random faults: the outcomes that a program gets are always right."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests the window that limits pending numbered writes, closing their client, and their use with real nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

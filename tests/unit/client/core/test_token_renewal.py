@@ -1,7 +1,5 @@
 """A subscription continues after its token expires, but only if the client sends a valid token of the same user."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.settings.core import Timing

@@ -1,7 +1,5 @@
 """`lost` becomes true when the session's time is up, even if the client's threads hang."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor

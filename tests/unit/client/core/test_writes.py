@@ -1,7 +1,5 @@
 """Writes without numbers, whose outcomes can be unknown."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import OutcomeUnknown, aio

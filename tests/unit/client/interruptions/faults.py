@@ -1,7 +1,5 @@
 """Runs a program with the blocking or the asyncio client, and injects a fault at one of its steps."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect

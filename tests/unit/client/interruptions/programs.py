@@ -3,8 +3,6 @@
 Wherever a program is interrupted, it must own nothing afterwards, except for its client and `given.session`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A snapshot file is either complete and checked, or not created."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Interrupts the blocking client at each point where Python could run a signal handler or the garbage collector."""
 
-from __future__ import annotations
-
 import contextlib
 import dis
 import functools

@@ -1,7 +1,5 @@
 """The client's timeouts don't mistake a pause of the program for a node that does not answer."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 import time

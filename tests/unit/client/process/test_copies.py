@@ -1,7 +1,5 @@
 """Tests processes that were paused, or copied without a noticeable fork, such as restored checkpoints and clones."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Finalizers can use the blocking client, although the garbage collector may run them at any point in any thread."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gc

@@ -1,7 +1,5 @@
 """Tests how the client detects a fork that does not run Python's fork hooks."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import socket

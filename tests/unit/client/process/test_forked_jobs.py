@@ -1,7 +1,5 @@
 """A worker that forks for each job, whose children end without closing anything."""
 
-from __future__ import annotations
-
 import collections
 import random
 

@@ -1,7 +1,5 @@
 """Clients in a forked process: the child gets its own connections and sessions, and the parent is not affected."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

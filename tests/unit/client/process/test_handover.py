@@ -1,7 +1,5 @@
 """Python before 3.11.6 crashes if a thread begins to run while the interpreter is finalized."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The library logs each decision to stop using a node or an instance once, with its cause, and logs its end."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import re

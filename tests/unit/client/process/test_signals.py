@@ -1,7 +1,5 @@
 """Runs signal handlers at every point of a blocking client's operation at which Python could run them."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import signal

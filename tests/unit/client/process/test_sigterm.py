@@ -1,7 +1,5 @@
 """The order of a shutdown on SIGTERM, without a cluster. tests/cluster/test_sigterm.py has real registrations."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

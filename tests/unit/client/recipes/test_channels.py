@@ -1,7 +1,5 @@
 """Publishing and subscribing."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from coordinator_client import Event, EventBatch, EventType, KeyValue
 from coordinator_client._recipes.leaders import LeaderTable, leader_of
 

@@ -1,7 +1,5 @@
 """A client takes one place in a lock's queue, waits there without polling, and always gives the place up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Guarded writes prove with a fencing token that the lock is held, and the loss of a lock is reported at once."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client import (

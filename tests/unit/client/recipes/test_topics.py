@@ -1,7 +1,5 @@
 """Tests topics, which store their messages for later readers."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The transports, in clients of httpx and of httpx2, with real servers that fail in every way."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

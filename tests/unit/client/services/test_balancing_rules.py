@@ -1,7 +1,5 @@
 """Ejections, pauses and retries never make a call worse. The HTTP transport runs on a simulated clock and network."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

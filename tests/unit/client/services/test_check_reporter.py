@@ -1,7 +1,5 @@
 """Reports of a program renew the TTL of its check, and only changes are written."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

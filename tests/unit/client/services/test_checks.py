@@ -1,7 +1,5 @@
 """Declarations of checks: errors name the field, and valid ones become the documented JSON."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

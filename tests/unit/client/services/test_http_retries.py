@@ -1,7 +1,5 @@
 """Tests when HTTP requests are retried."""
 
-from __future__ import annotations
-
 import time
 from email.utils import formatdate
 from io import BytesIO

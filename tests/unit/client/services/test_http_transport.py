@@ -1,7 +1,5 @@
 """Which packages a transport needs, loads and serves, and how its arguments are checked."""
 
-from __future__ import annotations
-
 import copy
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Service views can open with the last known instances of a node that is cut off from its cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads views of services."""
 
-from __future__ import annotations
-
 import coordinator_client
 from coordinator_client import aio
 

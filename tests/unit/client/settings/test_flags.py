@@ -1,7 +1,5 @@
 """The flags of a client, which are evaluated in the program, while nodes fail and return."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

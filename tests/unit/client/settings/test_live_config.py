@@ -1,7 +1,5 @@
 """Tests the configuration object that keeps a program's settings up to date."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

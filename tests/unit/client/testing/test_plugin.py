@@ -1,7 +1,5 @@
 """The fixtures of the plugin, used as in the tests of a program."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """An HTTP/2 server that is controlled by a test, and blocking wrappers of both transports."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """A client's connection whose other end is a server in memory."""
 
-from __future__ import annotations
-
 from coordinator_client._transport.failures import Failure
 from coordinator_client._transport.grpc_connection import (
     SILENCE_S,

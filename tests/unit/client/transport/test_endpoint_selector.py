@@ -1,7 +1,5 @@
 """Tests which endpoint a client uses."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

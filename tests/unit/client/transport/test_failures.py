@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2

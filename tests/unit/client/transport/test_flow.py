@@ -1,7 +1,5 @@
 """Which time counts as that of a large message under way."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client._transport.flow import GAP_S_MAX

@@ -1,7 +1,5 @@
 """Calls on a connection whose other end is a server in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

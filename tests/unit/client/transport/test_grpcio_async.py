@@ -1,7 +1,5 @@
 """A stream of grpc.aio reports the node's status even if a write fails at the same time."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.net.grpc.front.connection import OVERLOADED, FrontConnection

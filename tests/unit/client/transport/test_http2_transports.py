@@ -1,7 +1,5 @@
 """Both HTTP/2 transports, asyncio and blocking, with a server that is controlled by the tests."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

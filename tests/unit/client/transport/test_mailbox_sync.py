@@ -1,7 +1,5 @@
 """A wait ends at its timeout, even if the waiting thread is not running at that moment."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

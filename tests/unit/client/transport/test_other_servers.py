@@ -1,7 +1,5 @@
 """If an endpoint is not a Coordinator node, the client's error reports what it observed and guesses no cause."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socketserver

@@ -1,7 +1,5 @@
 """Tests when an endpoint that failed gets a new connection."""
 
-from __future__ import annotations
-
 from coordinator_client._transport.reconnects import PAUSE_S, QUICK_MAX, RECENT_S, Reconnects
 
 

@@ -1,7 +1,5 @@
 """Bytes that flow are progress: a large message on a slow link crosses it once, unless another node is faster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

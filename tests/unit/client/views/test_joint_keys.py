@@ -1,7 +1,5 @@
 """The keys of several watched prefixes are shown at one common revision, even if one watch is ahead of another."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A view opens with old data only after the failover has had its chance, and old data never passes for new."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Views that are kept in a file, as docs/reference/services.md describes them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

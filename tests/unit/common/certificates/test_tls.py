@@ -1,7 +1,5 @@
 """Encrypted connections: the files that are accepted. tests/cluster/test_tls.py has real connections."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests parsing configuration documents in the styles and encodings that people and their editors produce."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """An edit of one property changes nothing else in a document, in any format."""
 
-from __future__ import annotations
-
 import difflib
 import io
 import random

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from coordinator_common.configuration.keys import Place, place_of

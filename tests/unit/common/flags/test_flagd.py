@@ -1,7 +1,5 @@
 """Files of flagd with shared rules."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

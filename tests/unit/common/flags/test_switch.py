@@ -1,7 +1,5 @@
 """Tests switching a flag on and off, for every combination of state, variants, rule and rollout."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from typing import Any

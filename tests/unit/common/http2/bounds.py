@@ -1,7 +1,5 @@
 """A simple server on top of a connection, and checks of the connection's limits."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

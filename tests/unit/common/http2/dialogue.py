@@ -1,7 +1,5 @@
 """Clients made with the packages `h2` and `hyperframe`, and the connection under test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any

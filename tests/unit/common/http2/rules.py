@@ -1,7 +1,5 @@
 """Rules of an RFC as rows of a table: the section, what a client does, and the outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 

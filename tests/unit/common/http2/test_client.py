@@ -1,7 +1,5 @@
 """The client side of the connection, with servers of the package `h2` and our own, and with handmade frames."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import h2.config

@@ -3,8 +3,6 @@
 Also tests cases that the tables in `test_rules_of_connections.py` and `test_rules_of_frames.py` don't cover.
 """
 
-from __future__ import annotations
-
 import h2.events
 import hyperframe.frame as hf
 import pytest

@@ -1,7 +1,5 @@
 """The exceptions for protocol errors of clients."""
 
-from __future__ import annotations
-
 from coordinator_common.http2 import ErrorCode
 from coordinator_common.http2.errors import (
     ConnectionFailure,

@@ -1,7 +1,5 @@
 """The connection's flow-control window is replenished as data arrives, unless too much data is unread."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

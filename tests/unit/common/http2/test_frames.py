@@ -1,7 +1,5 @@
 """Encoded frames, as the package `hyperframe` decodes them."""
 
-from __future__ import annotations
-
 import hyperframe.frame as hf
 import pytest
 

@@ -1,7 +1,5 @@
 """HPACK (RFC 7541): a row for each rule, the examples of appendix C, and the package `hpack` as a reference."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

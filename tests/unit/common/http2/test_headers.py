@@ -1,7 +1,5 @@
 """Header blocks: which requests RFC 9113, section 8, forbids, and that cached blocks equal freshly decoded ones."""
 
-from __future__ import annotations
-
 import contextlib
 
 import hpack

@@ -1,7 +1,5 @@
 """Hostile clients are limited and counted; busy but correct clients are not affected."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Limits that HTTP/2 can't express, leaky buckets, and counters."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_common.http2 import Counters, ErrorCode, Http2Limits, Rate

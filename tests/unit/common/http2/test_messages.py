@@ -1,7 +1,5 @@
 """Parsing messages that are split at any byte, and invalid messages."""
 
-from __future__ import annotations
-
 import gzip
 import time
 import zlib

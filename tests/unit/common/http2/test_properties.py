@@ -1,7 +1,5 @@
 """For random input, split anywhere: nothing is raised, memory is bounded, and nothing is lost."""
 
-from __future__ import annotations
-
 import itertools
 
 import h2.events

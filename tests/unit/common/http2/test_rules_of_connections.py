@@ -1,7 +1,5 @@
 """RFC 9113, sections 3 to 5: start of a connection, frames, streams and errors. One row for each rule."""
 
-from __future__ import annotations
-
 import hyperframe.frame as hf
 import pytest
 

@@ -1,7 +1,5 @@
 """RFC 9113, sections 6 and 7: the format of each type of frame. One row for each rule."""
 
-from __future__ import annotations
-
 import hyperframe.frame as hf
 import pytest
 

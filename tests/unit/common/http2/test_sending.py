@@ -1,7 +1,5 @@
 """Tests windows, order and fairness when sending. A number in a test's name is a section of RFC 9113."""
 
-from __future__ import annotations
-
 import hyperframe.frame as hf
 import pytest
 

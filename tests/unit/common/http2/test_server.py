@@ -1,7 +1,5 @@
 """A server reads requests together, and answers them together, with the same results as one by one."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

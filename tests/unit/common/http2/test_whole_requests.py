@@ -1,7 +1,5 @@
 """The search for the complete requests with which input begins."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_common.http2.frames import (

@@ -1,7 +1,5 @@
 """Requests that arrive together, and a comparison of `receive_together` and `send_messages` with the plain way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import Any

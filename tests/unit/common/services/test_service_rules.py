@@ -3,8 +3,6 @@
 The server applies the same rules with `encode_definition`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

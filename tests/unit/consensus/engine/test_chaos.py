@@ -1,7 +1,5 @@
 """Random faults during writes and reads. No acknowledged write is lost, and all members agree."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`Core` alone. test_dispatch.py and test_engine.py test it together with other members."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pysyncobj.syncobj

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import math
 
 from coordinator.consensus.engine.disk_speed import FRAME_SIZE_BYTES_MAX, DiskSpeed

@@ -1,7 +1,5 @@
 """How messages are checked and handled. Member 1 is real; the tests play the others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which messages wait for the disk. Member 1 is real, with a disk whose syncs can be blocked."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """When a member starts an election. test_dispatch.py tests which candidates it accepts."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path

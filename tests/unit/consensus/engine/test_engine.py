@@ -1,7 +1,5 @@
 """Clusters of whole engines: elections, replication, restarts, reads, snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

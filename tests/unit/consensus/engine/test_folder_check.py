@@ -1,7 +1,5 @@
 """Members that start with another data folder than before are ignored, and informed of this."""
 
-from __future__ import annotations
-
 import errno
 import random
 from pathlib import Path

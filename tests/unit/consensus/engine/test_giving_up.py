@@ -1,7 +1,5 @@
 """A member that resigns, stops, or can't use its files."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from unittest.mock import patch

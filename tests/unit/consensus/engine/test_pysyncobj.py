@@ -1,7 +1,5 @@
 """Compares the installed PySyncObj with the required release, and its names in use with DESIGN.md."""
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import inspect

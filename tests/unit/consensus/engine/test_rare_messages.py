@@ -1,7 +1,5 @@
 """How a member treats messages that are lost, repeated, late or unusable."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

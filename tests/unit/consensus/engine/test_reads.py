@@ -1,7 +1,5 @@
 """Read barriers and confirmations. Member 1 is real; the tests play the others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Most files of this folder test how the parts of a replica work together; this one tests the rest."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from coordinator.consensus.interface import Role

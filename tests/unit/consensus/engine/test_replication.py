@@ -1,7 +1,5 @@
 """Log replication. Member 1 leads; the tests play the followers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

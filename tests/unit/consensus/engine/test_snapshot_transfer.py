@@ -1,7 +1,5 @@
 """Snapshots between members. The engine sends or receives; the tests play the other side."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """A candidate that needs several votes has them confirmed before it leads."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which backups a node keeps, and when it takes the next one."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.errors import ConfigError

@@ -1,7 +1,5 @@
 """A whole node in this process takes backups, and survives a folder that it can't use."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

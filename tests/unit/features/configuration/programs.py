@@ -1,7 +1,5 @@
 """A program that receives refreshes, and the writes that cause them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

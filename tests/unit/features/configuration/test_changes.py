@@ -1,7 +1,5 @@
 """History, rollback and rollouts over the HTTP API."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Documents are checked before they are written, and programs show which version they have."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

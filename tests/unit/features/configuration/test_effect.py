@@ -1,7 +1,5 @@
 """The effect of a change, computed from reports that are written as the client library writes them."""
 
-from __future__ import annotations
-
 import json
 from urllib.parse import quote
 

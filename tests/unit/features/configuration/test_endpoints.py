@@ -1,7 +1,5 @@
 """Configuration over the HTTP API."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 

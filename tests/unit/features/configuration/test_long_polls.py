@@ -1,7 +1,5 @@
 """Long polls of the merged configuration."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The check of a document says which merged values it would change."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Spring programs are told to refresh when their configuration changes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

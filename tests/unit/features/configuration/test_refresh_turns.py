@@ -1,7 +1,5 @@
 """A refresh needs a change that the program may have missed, reaches its port, and never takes a service away."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The HTTP interface of Spring Cloud Config Server. tests/clients/test_spring.py compares it with a real one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

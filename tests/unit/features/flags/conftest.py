@@ -1,7 +1,5 @@
 """Members with feature flags, and clients of their HTTP interfaces."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

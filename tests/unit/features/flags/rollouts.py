@@ -1,7 +1,5 @@
 """Builds rollouts, and reads the history of flags."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

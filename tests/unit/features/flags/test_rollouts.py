@@ -1,7 +1,5 @@
 """Rollouts that advance or end automatically."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Operators are told which share of users gets each variant, why a user gets a value, and where a flag is invalid."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Switches flags on and off through the HTTP API, and checks the result by evaluating them through OFREP."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

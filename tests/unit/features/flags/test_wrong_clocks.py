@@ -1,7 +1,5 @@
 """Flags use the cluster's time, and a timestamp in the future does not delay them."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

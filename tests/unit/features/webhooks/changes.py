@@ -1,7 +1,5 @@
 """Builds the changes of keys that the tests of this folder share."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from coordinator.state.commands import Put, Txn, Write

@@ -1,7 +1,5 @@
 """Members that deliver webhooks, the HTTP API of one of them, and targets on this machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Tests how a webhook handles responses: it lists each delivery, obeys `Retry-After`, and pauses at status 410."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Every backlog empties, whatever a request costs its target and however the target has failed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from math import inf

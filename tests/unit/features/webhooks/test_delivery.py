@@ -1,7 +1,5 @@
 """Webhooks deliver all changes, in order and at least once, even if targets or members fail."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

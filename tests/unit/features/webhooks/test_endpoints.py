@@ -1,7 +1,5 @@
 """Creating, listing, changing and deleting webhooks. All URLs are those of a server that the test started."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

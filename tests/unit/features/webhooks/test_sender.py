@@ -1,7 +1,5 @@
 """Single requests to a target on this machine: where they go, how they are signed, and what counts as accepted."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """The gRPC API for webhooks checks the same rights and writes the same audit entries as the HTTP API."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

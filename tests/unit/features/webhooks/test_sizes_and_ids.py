@@ -1,7 +1,5 @@
 """Webhook requests are made smaller until the target accepts them, and a retried request keeps its id and body."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

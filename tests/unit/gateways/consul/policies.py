@@ -1,7 +1,5 @@
 """The rules of policies, and a client that may manage them."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.work.workers import Workers

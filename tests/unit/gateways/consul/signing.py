@@ -1,7 +1,5 @@
 """Signs tokens for Consul's auth methods."""
 
-from __future__ import annotations
-
 import time
 
 import jwt

@@ -1,7 +1,5 @@
 """Listing the whole catalog or all sessions does not stall the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -3,8 +3,6 @@
 A query that shows the holder of a lock waits only as long as nobody else can acquire that lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 

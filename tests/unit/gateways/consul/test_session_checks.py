@@ -1,7 +1,5 @@
 """A session ends when one of its checks is critical or gone."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.waiting import until

@@ -1,7 +1,5 @@
 """The files of the dashboard, as a browser gets them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import AsyncIterator

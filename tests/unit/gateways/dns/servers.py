@@ -1,7 +1,5 @@
 """The servers that the tests of this folder share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """A zone over a catalog with simulated content. dnspython creates the queries and parses the answers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from types import SimpleNamespace

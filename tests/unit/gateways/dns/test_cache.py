@@ -1,7 +1,5 @@
 """Lists are cached for one revision, up to a total size."""
 
-from __future__ import annotations
-
 from coordinator.gateways.dns.cache import RevisionCache
 
 

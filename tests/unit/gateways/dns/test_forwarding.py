@@ -1,7 +1,5 @@
 """Resolvers are asked in turn. Only matching answers that arrive in time count."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Any

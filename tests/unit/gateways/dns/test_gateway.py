@@ -1,7 +1,5 @@
 """The settings of a node create a DNS server for its applied state."""
 
-from __future__ import annotations
-
 import asyncio
 
 import dns.asyncquery

@@ -1,7 +1,5 @@
 """Services whose instances have host names also have address records."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from dataclasses import replace

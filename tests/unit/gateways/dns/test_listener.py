@@ -1,7 +1,5 @@
 """Queries over UDP and TCP are answered, and misbehaving clients cost little."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

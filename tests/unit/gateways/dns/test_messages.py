@@ -1,7 +1,5 @@
 """DNS answers respect their size limit, are well-formed, and have the flag TC if they are truncated."""
 
-from __future__ import annotations
-
 import dns.flags
 import dns.message
 import pytest

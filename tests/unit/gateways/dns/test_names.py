@@ -1,7 +1,5 @@
 """Names are parsed as docs/clients/dns.md specifies."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import dns.name

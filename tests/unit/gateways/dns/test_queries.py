@@ -1,7 +1,5 @@
 """Queries are parsed as by dnspython; everything else is refused quickly and without an exception."""
 
-from __future__ import annotations
-
 import struct
 
 import dns.exception

@@ -1,7 +1,5 @@
 """Each client network has its own token bucket."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

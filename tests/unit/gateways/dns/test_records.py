@@ -1,7 +1,5 @@
 """dnspython parses the records as intended."""
 
-from __future__ import annotations
-
 import struct
 
 import dns.message

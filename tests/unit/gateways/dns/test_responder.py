@@ -1,7 +1,5 @@
 """No packet causes an exception, or a large answer to a forged address."""
 
-from __future__ import annotations
-
 import dns.exception
 import dns.flags
 import dns.message

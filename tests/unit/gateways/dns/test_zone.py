@@ -1,7 +1,5 @@
 """The answers of the zone, as docs/clients/dns.md specifies them."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import dns.flags

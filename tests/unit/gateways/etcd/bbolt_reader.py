@@ -1,7 +1,5 @@
 """Reads files of bbolt and checks their structure, page by page."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A gRPC server with etcd's services, for a member of a simulated cluster, and a client of it."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Sequence

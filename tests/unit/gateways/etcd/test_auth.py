@@ -1,7 +1,5 @@
 """All methods of etcd's Auth service, without users."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.gateways.etcd.pb import auth_pb2 as pb

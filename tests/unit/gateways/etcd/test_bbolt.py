@@ -1,7 +1,5 @@
 """Files of bbolt, checked by an independent reader."""
 
-from __future__ import annotations
-
 import io
 import random
 

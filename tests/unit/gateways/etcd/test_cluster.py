@@ -1,7 +1,5 @@
 """The Cluster service of etcd, through a real gRPC server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

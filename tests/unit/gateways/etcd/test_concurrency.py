@@ -1,7 +1,5 @@
 """The queue behind locks and elections."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

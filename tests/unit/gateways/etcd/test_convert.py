@@ -1,7 +1,5 @@
 """Requests of etcd's API are converted to operations of the state machine."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.gateways.etcd import convert

@@ -1,7 +1,5 @@
 """The content of snapshots in the format of etcd's database."""
 
-from __future__ import annotations
-
 import io
 import struct
 from typing import Any

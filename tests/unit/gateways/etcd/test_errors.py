@@ -1,7 +1,5 @@
 """Errors have the status codes and texts of etcd."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.errors import OutcomeUnknown, RequestError, Status

@@ -1,7 +1,5 @@
 """The names of etcd's services."""
 
-from __future__ import annotations
-
 from tests.unit.gateways.etcd.conftest import Etcd
 
 

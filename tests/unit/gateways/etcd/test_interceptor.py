@@ -1,7 +1,5 @@
 """Calls that require a leader, and etcd's errors for errors of the node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """How long the JSON gateway waits for a body that arrives slowly."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

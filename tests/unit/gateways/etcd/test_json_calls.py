@@ -1,7 +1,5 @@
 """Messages are converted from and to JSON."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The JSON gateway, with a real HTTP client."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """The Lease service of etcd, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

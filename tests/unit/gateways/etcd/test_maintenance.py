@@ -1,7 +1,5 @@
 """The Maintenance service of etcd, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from typing import Any

@@ -1,7 +1,5 @@
 """Metrics under etcd's names."""
 
-from __future__ import annotations
-
 from prometheus_client import CollectorRegistry
 
 from coordinator.gateways.etcd.metrics import EtcdCollector

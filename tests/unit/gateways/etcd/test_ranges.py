@@ -1,7 +1,5 @@
 """Ranges of etcd's API, read in pages."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from typing import Any

@@ -1,7 +1,5 @@
 """Instances that register below a prefix with a layout are in the catalog."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Results are converted to messages of etcd's API."""
 
-from __future__ import annotations
-
 from coordinator.gateways.etcd import render
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.pb import mvcc_pb2

@@ -1,7 +1,5 @@
 """Ranges in a transaction that are larger than the state machine reads at once."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The Watch service of etcd, through a real gRPC server."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the warnings about ranges that clients read or delete in one call, and that are approaching a limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.gateways.etcd import whole_ranges

@@ -1,7 +1,5 @@
 """A member with Eureka's API and the HTTP API, in this process, and a client of it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import AsyncIterator

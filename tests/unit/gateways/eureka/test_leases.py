@@ -1,7 +1,5 @@
 """Registration, renewal, overrides, metadata and cancellation; rights and bad input."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 

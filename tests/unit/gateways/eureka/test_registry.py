@@ -1,7 +1,5 @@
 """Reads: all applications, deltas and their hashes, formats, and what each reply costs."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """Parsing registrations, and XML."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

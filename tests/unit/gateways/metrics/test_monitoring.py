@@ -1,7 +1,5 @@
 """The dashboard and the alerts only use metrics that a node has, and each alert fires in Prometheus's own tool."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

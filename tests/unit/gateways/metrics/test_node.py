@@ -1,7 +1,5 @@
 """The metrics of a node, while its clients write, read, watch and disconnect."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

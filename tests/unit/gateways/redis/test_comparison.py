@@ -1,7 +1,5 @@
 """The same conversations with a member and with a real Redis server, reply by reply."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Redis clients of a whole node that requires certificates."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Redis clients of a member."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

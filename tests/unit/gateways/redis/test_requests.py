@@ -1,7 +1,5 @@
 """Parsing requests that are split anywhere."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

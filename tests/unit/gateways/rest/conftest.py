@@ -1,7 +1,5 @@
 """A member with the HTTP API, in this process, and a client of it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

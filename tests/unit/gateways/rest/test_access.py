@@ -1,7 +1,5 @@
 """Users, browsers, and clients without encryption."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import Mock

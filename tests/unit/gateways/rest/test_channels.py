@@ -1,7 +1,5 @@
 """Channels over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An import with `revision` is refused only if one of the imported keys was written after that revision."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

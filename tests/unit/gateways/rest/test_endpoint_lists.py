@@ -1,7 +1,5 @@
 """Tests the streams in which each event contains a service's complete list of endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

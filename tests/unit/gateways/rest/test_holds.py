@@ -1,7 +1,5 @@
 """A registration that lasts as long as one request."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

@@ -1,7 +1,5 @@
 """Keys as resources."""
 
-from __future__ import annotations
-
 import asyncio
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """The current state and figures of the cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.gateways.rest.live import latency_of

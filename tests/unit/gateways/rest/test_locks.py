@@ -1,7 +1,5 @@
 """Tests the list of lock holders and waiters. tests/dashboard/test_sessions.py uses real clients of each interface."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

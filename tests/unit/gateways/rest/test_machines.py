@@ -1,7 +1,5 @@
 """Tests listing and draining the instances on a machine, with all interfaces and the rights of several teams."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

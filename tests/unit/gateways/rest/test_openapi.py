@@ -1,7 +1,5 @@
 """The description of the API."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Annotated, Any

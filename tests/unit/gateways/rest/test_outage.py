@@ -1,7 +1,5 @@
 """Without a majority, a node serves its last known state only to requests that accept stale data."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

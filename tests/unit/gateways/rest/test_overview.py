@@ -3,8 +3,6 @@
 Also tests how these tables and the session lists show entries that were created through other interfaces.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Targets for Prometheus's HTTP service discovery."""
 
-from __future__ import annotations
-
 from tests.unit.gateways.rest.conftest import Rest
 
 

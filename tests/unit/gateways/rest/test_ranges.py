@@ -1,7 +1,5 @@
 """Ranges, and the children of a path."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

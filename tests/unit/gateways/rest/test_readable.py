@@ -1,7 +1,5 @@
 """Watches, searches and lists return only the keys that the user may read."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.access import tokens

@@ -1,7 +1,5 @@
 """Registration and discovery with HTTP requests only."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

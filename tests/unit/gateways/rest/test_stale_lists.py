@@ -1,7 +1,5 @@
 """Tests endpoint streams for callers who accept the last known list of a node that is cut off from its cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.catalog.reading import last_lists

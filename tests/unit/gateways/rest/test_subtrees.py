@@ -1,7 +1,5 @@
 """Copy, rename, export, import and search."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import io

@@ -1,7 +1,5 @@
 """Transactions, and the versions of a key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

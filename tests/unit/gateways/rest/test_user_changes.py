@@ -1,7 +1,5 @@
 """Users, roles and tokens are changed over HTTP, with the same purposes as in `coordctl`."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordctl.permissions import needed_for

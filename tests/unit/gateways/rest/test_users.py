@@ -1,7 +1,5 @@
 """Tests what root and other users can read about users, sessions, locks and the audit log."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.gateways.rest import users

@@ -1,7 +1,5 @@
 """Changes as Server-Sent Events, and by long polling."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Creates users, and acts as them."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

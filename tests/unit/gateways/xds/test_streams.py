@@ -1,7 +1,5 @@
 """Tests what the xDS gateway sends and refuses. `tests/clients/xds/` tests the gateway with real clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import deque

@@ -1,7 +1,5 @@
 """Two members that serve ZooKeeper's clients, in this process, and a raw client for the wire protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct

@@ -1,7 +1,5 @@
 """Tests the order of requests, replies and events, and how misbehaving clients are treated."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

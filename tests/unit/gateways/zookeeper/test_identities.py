@@ -1,7 +1,5 @@
 """The schemes of ACLs, and the users of the cluster."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 

@@ -1,7 +1,5 @@
 """Instances that Curator registers as znodes are in the catalog."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A JAAS file gives the passwords that Java reads in it, or is refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.errors import ConfigError

@@ -1,7 +1,5 @@
 """Tests ZooKeeper's four-letter commands, its dynamic configuration of members, and the gateway's settings."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Sessions: their timeouts, moves to other nodes, ends, and read-only mode."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

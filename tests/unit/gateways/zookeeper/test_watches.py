@@ -1,7 +1,5 @@
 """Watches of all kinds, and how they are restored."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

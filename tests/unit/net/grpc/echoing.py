@@ -1,7 +1,5 @@
 """A service for tests of gRPC servers: it echoes, waits, fails, and reports its metadata."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Both gRPC servers return the same replies, statuses, messages and trailers to grpcio's clients."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Limits and errors that both gRPC servers share."""
 
-from __future__ import annotations
-
 from google.rpc import error_details_pb2, status_pb2
 
 from coordinator.errors import RequestError, Status

@@ -1,7 +1,5 @@
 """The gRPC server on grpcio: statuses, deadlines, health and reflection."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The reflection service, with both of its names; `test_both_hosts.py` compares its responses with grpcio's."""
 
-from __future__ import annotations
-
 from google.protobuf import descriptor_pb2
 from grpc_reflection.v1alpha import reflection_pb2 as pb
 

@@ -1,7 +1,5 @@
 """The health service: states, watches, and shutdown."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

@@ -1,7 +1,5 @@
 """The probes /livez and /readyz."""
 
-from __future__ import annotations
-
 import aiohttp
 
 from coordinator.net.http.health import register_health

@@ -1,7 +1,5 @@
 """The HTTP listener, with a real client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

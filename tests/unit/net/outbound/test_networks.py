@@ -1,7 +1,5 @@
 """Tests which addresses webhooks may connect to. Nothing here connects anywhere."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests what the HTTP clients of the server and its tools do if a connection breaks before the answer."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 

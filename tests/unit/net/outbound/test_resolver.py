@@ -1,7 +1,5 @@
 """Hosts are resolved to the addresses that checks may connect to."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

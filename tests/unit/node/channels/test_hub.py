@@ -1,7 +1,5 @@
 """Channels over several members."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Patterns of channel names."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

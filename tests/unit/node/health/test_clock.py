@@ -3,8 +3,6 @@
 `tests/simulation/test_wall_clocks.py` tests clocks that jump.
 """
 
-from __future__ import annotations
-
 import time
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A slow or hanging disk is noticed with and without writes, and so is its recovery."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Tests when a member counts as stale, which requests it then refuses, and how it reports the cause."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """A member whose state differs from the other members' is detected, whether or not it is the leader."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Time in which members are overloaded does not count towards session TTLs, and queued work starts by priority."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """A member detects by itself that its memory no longer matches what it applied."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Concurrent reads share a request to the leader, but each has its own deadline."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import cast

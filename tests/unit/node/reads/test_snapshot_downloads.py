@@ -1,7 +1,5 @@
 """Snapshot downloads and exports: their number is limited, and each reports its revision."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """A watch reports each event once and in order, whether it is live or replays history."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """Watches on a member that installs a snapshot get each event exactly once, or end with the compacted revision."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

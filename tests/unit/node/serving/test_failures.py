@@ -1,7 +1,5 @@
 """Failures of the state machine are converted to errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.errors import OutcomeUnknown, Status

@@ -1,7 +1,5 @@
 """The writes of a ZooKeeper connection take effect in order, even if their proposals are reordered or refused."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from types import SimpleNamespace

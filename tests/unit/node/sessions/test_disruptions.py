@@ -1,7 +1,5 @@
 """The leader waits for clients that a disruption has cut off, but not for healthy ones, however they renew."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

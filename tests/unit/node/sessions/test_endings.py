@@ -1,7 +1,5 @@
 """Keys that outlive an expired session, and the sessions that inherit them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 

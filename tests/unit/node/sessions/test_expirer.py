@@ -1,7 +1,5 @@
 """A session ends neither early nor late, whichever member leads."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Sessions end, and only when they should, although the leader's own proposals or its policy fail."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Every member can tell why a session expired."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

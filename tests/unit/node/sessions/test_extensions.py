@@ -1,7 +1,5 @@
 """An overloaded member delays the expiry of only the sessions that depend on it, and the leader reports the delay."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator

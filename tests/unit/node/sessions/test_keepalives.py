@@ -1,7 +1,5 @@
 """Keep-alives reach the leader through any member, batched into one message per event loop iteration."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """What members know and tell about sessions that have not ended."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

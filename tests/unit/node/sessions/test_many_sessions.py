@@ -1,7 +1,5 @@
 """Work on many sessions is spread over iterations of the event loop, without making any session end early."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import Counter

@@ -1,7 +1,5 @@
 """Leader changes postpone a session's expiry only once, and never make it expire early. Outages restart the TTL."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The leader compacts history that is too long, too large or too old, and when the state nears its quota."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -3,8 +3,6 @@
 If the archive is still too large, the application that takes the most space loses versions.
 """
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

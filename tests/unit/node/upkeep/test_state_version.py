@@ -1,7 +1,5 @@
 """A cluster uses a new version of the state only once all its members know it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

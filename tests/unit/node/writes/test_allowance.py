@@ -1,7 +1,5 @@
 """What the ways out may take beyond the limits is bounded, and comes back when they are done."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Commands that the node itself creates are proposed one at a time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Each proposal is applied exactly once, through any member and across changes of leader."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests which commands members refuse while an operator's alarm is active."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

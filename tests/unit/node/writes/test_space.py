@@ -1,7 +1,5 @@
 """While memory or disk space is short, all members refuse writes that add data, but accept writes that free space."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

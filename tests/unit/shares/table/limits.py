@@ -1,7 +1,5 @@
 """The rows of the table: the quotas, shares and rate limits of docs/reference/limits.md, and how to reach them."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 An operation prepares itself up to its `yield`, while no limit is reached. The rest runs at the limit.
 """
 
-from __future__ import annotations
-
 import base64
 from asyncio import to_thread
 from functools import partial

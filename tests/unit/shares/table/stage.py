@@ -1,7 +1,5 @@
 """Real nodes in this process, with authentication and all gateways. The user `shop` is the one who meets the limits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from itertools import count

@@ -1,7 +1,5 @@
 """Crosses each limit with each operation: the way out is open, and a refused call has no effect."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -3,8 +3,6 @@
 `tests/zookeeper/differential/` compares the operations themselves with ZooKeeper's.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.state.accounts import DENIED

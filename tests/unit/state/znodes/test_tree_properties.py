@@ -1,7 +1,5 @@
 """Random writes of znodes, mixed with all other commands on the same keys."""
 
-from __future__ import annotations
-
 from hypothesis import given
 
 from coordinator.state.commands import (

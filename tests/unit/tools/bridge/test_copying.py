@@ -1,7 +1,5 @@
 """Tests what a bridge copies, keeps and removes, between registries in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests a bridge between two of our own members, one of which stands in for Consul or Eureka."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

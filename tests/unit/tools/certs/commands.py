@@ -1,7 +1,5 @@
 """Runs `coordinator certs`, and reads its files."""
 
-from __future__ import annotations
-
 from click.testing import CliRunner
 from cryptography import x509
 

@@ -1,7 +1,5 @@
 """`coordinator certs`: the certificates that it creates, and the arguments that it refuses."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

@@ -1,7 +1,5 @@
 """`coordinator certs show` and `renew`."""
 
-from __future__ import annotations
-
 import datetime
 import os
 

@@ -1,7 +1,5 @@
 """The operations on a local cluster find a node by its name, and wait for nodes that load slowly."""
 
-from __future__ import annotations
-
 import math
 import os
 from contextlib import nullcontext

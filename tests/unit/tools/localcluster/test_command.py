@@ -1,7 +1,5 @@
 """The command `coordinator cluster`."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """Without /proc, as on macOS, a running node is never mistaken for a node that has exited."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The folder and the ports of a local cluster."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The commands that `coordinator cluster` suggests."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

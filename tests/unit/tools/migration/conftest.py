@@ -1,7 +1,5 @@
 """Provides two separate clusters that serve etcd's API, and a `Report` whose output tests can inspect."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs the import and export commands between two of our clusters, one standing in for ZooKeeper or Consul."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

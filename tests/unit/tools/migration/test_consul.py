@@ -1,7 +1,5 @@
 """Tests detecting whether a Consul token can read all keys, and reading listings that are too large for one reply."""
 
-from __future__ import annotations
-
 import asyncio
 from urllib.parse import unquote_to_bytes
 

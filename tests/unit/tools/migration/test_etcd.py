@@ -1,7 +1,5 @@
 """A store is copied into another one, which then mirrors its changes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """A client of a store with several endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import to_thread
 from contextlib import closing

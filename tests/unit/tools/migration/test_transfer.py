@@ -1,7 +1,5 @@
 """Tests the steps of a data transfer, with two dictionaries as source and target."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

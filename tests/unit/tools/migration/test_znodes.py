@@ -1,7 +1,5 @@
 """Znodes with extreme numbers and sizes are restored in Coordinator, and read back."""
 
-from __future__ import annotations
-
 from asyncio import to_thread
 
 from kazoo.protocol.states import ZnodeStat

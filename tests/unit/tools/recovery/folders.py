@@ -1,7 +1,5 @@
 """Writes and damages data folders and backups, and runs commands on them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from click.testing import CliRunner

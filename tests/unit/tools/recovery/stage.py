@@ -1,7 +1,5 @@
 """Creates data folders of members without running a member."""
 
-from __future__ import annotations
-
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.folder import FORMAT_VERSION, Identity, write_identity
 from coordinator.consensus.interface import Peer

@@ -1,7 +1,5 @@
 """A restore refuses outdated member settings that would split the cluster, but accepts an explicit choice."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

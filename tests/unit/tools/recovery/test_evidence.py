@@ -1,7 +1,5 @@
 """Recovery combines two copies of the data only if they contain evidence that one continues the other's history."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.consensus.disk import LocalDisk

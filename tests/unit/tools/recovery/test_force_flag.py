@@ -1,7 +1,5 @@
 """`serve --force-new-cluster` converts the data folder only once, even if the flag is left in a unit file."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

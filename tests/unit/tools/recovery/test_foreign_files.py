@@ -1,7 +1,5 @@
 """A node and the recovery tools ignore the files that an operator keeps in a data folder, whatever their names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Inspection describes a data folder, and changes nothing in it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

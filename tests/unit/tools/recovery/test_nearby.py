@@ -1,7 +1,5 @@
 """Recovery commands warn if another copy of the data has newer writes, which the recovery would lose."""
 
-from __future__ import annotations
-
 import pytest
 from structlog.testing import capture_logs
 

@@ -1,7 +1,5 @@
 """Creating a new cluster from a snapshot or a folder. A crash leaves either the old state or the new one."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

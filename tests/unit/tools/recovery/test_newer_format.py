@@ -1,7 +1,5 @@
 """Data in the format of a later release is not reported as damaged, and no recovery proceeds without it."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from pathlib import Path

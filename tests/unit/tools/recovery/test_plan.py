@@ -1,7 +1,5 @@
 """Tests individual cases of the recovery plan. tests/cluster/test_advice.py follows the plan after random damage."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A disk that records changes instead of making them."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk

@@ -1,7 +1,5 @@
 """The output of inspection and recovery."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

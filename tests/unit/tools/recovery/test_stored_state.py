@@ -1,7 +1,5 @@
 """Reading the state from a member's data folder."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A change to a node's installation is applied completely or not at all, wherever it is interrupted."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import itertools

@@ -1,7 +1,5 @@
 """`coordinator init`, and how `coordinator systemd install` reads its folders."""
 
-from __future__ import annotations
-
 import io
 import socket
 import stat

@@ -1,7 +1,5 @@
 """Tests `coordinator setup` against a fake cluster that consists only of a list of members."""
 
-from __future__ import annotations
-
 import json
 import os
 import tomllib

@@ -1,7 +1,5 @@
 """Tests what `coordinator systemd` refuses, keeps and rolls back. A folder stands in for the machine; no node runs."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

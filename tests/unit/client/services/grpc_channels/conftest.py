@@ -3,8 +3,6 @@
 Resources that a channel does not release fail the test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Real servers of a small service, and views whose content a test sets."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

@@ -1,7 +1,5 @@
 """Calls of all kinds on the asyncio channel, including failed ones."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

@@ -1,7 +1,5 @@
 """The asyncio channel with real servers that are added and removed."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

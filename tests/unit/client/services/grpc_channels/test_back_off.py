@@ -1,7 +1,5 @@
 """Tests that neither gRPC's back-off nor an ejection keeps calls from a server that works, in both clients."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import replace

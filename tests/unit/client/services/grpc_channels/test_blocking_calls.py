@@ -1,7 +1,5 @@
 """Calls of all kinds on the blocking channel, including failed ones."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The blocking channel with real servers that are added and removed."""
 
-from __future__ import annotations
-
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Options of a single call."""
 
-from __future__ import annotations
-
 import pytest
 
 from coordinator_client._services.grpc_channels.call_options import CallOptions

@@ -1,7 +1,5 @@
 """The object for a failed call implements the same interfaces as grpcio's call objects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 

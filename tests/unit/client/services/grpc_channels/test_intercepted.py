@@ -1,7 +1,5 @@
 """Streams whose interceptor returns a plain generator. tests/clients has the test with OpenTelemetry's own."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

@@ -1,7 +1,5 @@
 """Futures of calls that wait for an instance, are canceled, or are retried."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

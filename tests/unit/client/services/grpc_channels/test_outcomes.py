@@ -1,7 +1,5 @@
 """Tests which gRPC statuses count as a failure of the instance that was called."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

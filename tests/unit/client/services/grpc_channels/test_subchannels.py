@@ -1,7 +1,5 @@
 """Tests which instance gets a call while instances are added, connect, fail and are removed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of the default gRPC server run on uvloop, as nodes do, unless they choose a clock."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 

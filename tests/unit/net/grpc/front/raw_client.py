@@ -1,7 +1,5 @@
 """A client that sends exactly what a test specifies, with frames of the package `h2`, with or without TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Iterable

@@ -1,7 +1,5 @@
 """What batches share on the front, and what they must not. `test_batch_twins.py` compares them with single calls."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Once an event loop iteration has used up its time budget, input and new calls wait, but keep-alives do not."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """A connection and its calls, as clients and methods see them."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import socket

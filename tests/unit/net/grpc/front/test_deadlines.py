@@ -1,7 +1,5 @@
 """Deadlines expire in order, and the deadlines of finished calls are removed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests on HTTP/2 that are not gRPC, and their translation to HTTP/1."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

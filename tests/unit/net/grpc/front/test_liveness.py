@@ -1,7 +1,5 @@
 """Detection of silent and slow clients, with simulated times."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from coordinator.net.grpc.common import KEEP_ALIVE_S, KEEP_ALIVE_TIMEOUT_S

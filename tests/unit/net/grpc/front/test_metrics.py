@@ -1,7 +1,5 @@
 """The metrics of the default gRPC server."""
 
-from __future__ import annotations
-
 from prometheus_client import CollectorRegistry
 
 from coordinator.net.grpc.front.metrics import FrontCollector

@@ -1,7 +1,5 @@
 """The first bytes of a connection decide whether it is served, passed to the HTTP server, or closed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Headers of calls: methods, timeouts, metadata, and refusals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

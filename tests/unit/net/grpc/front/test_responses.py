@@ -1,7 +1,5 @@
 """Header blocks of responses, as a decoder reads them."""
 
-from __future__ import annotations
-
 import base64
 from urllib.parse import unquote
 

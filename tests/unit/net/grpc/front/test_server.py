@@ -1,7 +1,5 @@
 """The default gRPC server binds, serves, and stops without losing responses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

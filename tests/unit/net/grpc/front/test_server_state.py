@@ -1,7 +1,5 @@
 """The state that connections share: scheduled writes, cancelled calls, and draining."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest
