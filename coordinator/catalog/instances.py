@@ -17,7 +17,6 @@ import ipaddress
 import socket
 from collections.abc import Callable, Mapping
 from itertools import islice
-from types import MappingProxyType
 from typing import Any
 
 import msgspec
@@ -48,7 +47,7 @@ ROOT_END = b"/services0"
 OWN_SIZE_BYTES_MAX = 128 * 1024
 """The size limit for `Instance.own`, the fields that an interface such as Consul's API stores for itself."""
 
-_NONE: Mapping[str, Any] = MappingProxyType({})
+_NONE: Mapping[str, Any] = frozendict()
 
 CHECK_FIELDS = frozenset(
     {

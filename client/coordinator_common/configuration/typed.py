@@ -18,7 +18,7 @@ HIDDEN = "…"
 """The text that replaces values in messages, because some values are secret."""
 
 _AT = re.compile(r"(.*) - at (`key` in )?`\$(.*)`", re.DOTALL)
-_ANY_KEY = object()
+_ANY_KEY = sentinel("_ANY_KEY")
 """A wildcard in the path of an error, because msgspec does not say which key of a mapping has the invalid value."""
 
 

@@ -33,7 +33,7 @@ _FLOAT = re.compile(
 _NULLS = frozenset({"", " ", "~", "null", "Null", "NULL"})
 _DIGITS_MAX = 1_000
 _TAG = "tag:yaml.org,2002:"
-_MERGE = object()
+_MERGE = sentinel("_MERGE")
 """A sentinel for YAML's merge key, `<<`."""
 
 

@@ -7,7 +7,6 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Any
 
 from coordinator.errors import CoordinatorError
@@ -78,7 +77,7 @@ class Registry(ABC):
     name: str
     forgets = False
     """Whether the registry is empty after a restart, until its instances have registered again."""
-    unreadable: Mapping[str, str] = MappingProxyType({})
+    unreadable: Mapping[str, str] = frozendict()
     """The services or instances that the last read skipped, as a map from name to reason."""
     say: Say = staticmethod(lambda text: None)
     """Prints a message for the user, such as when this object removes or skips an instance."""

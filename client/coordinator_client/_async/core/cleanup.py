@@ -21,7 +21,7 @@ from coordinator_common.logs import log as _log
 
 Step = Callable[[], Awaitable[object]]
 
-AGAIN = object()
+AGAIN = sentinel("AGAIN")
 """The value that a step (a cleanup function that runs in the background) returns to be called again after a pause."""
 CLOSE_TIMEOUT_S = 1.0
 """How long closing a client waits for interrupted cleanup work to finish."""
