@@ -191,9 +191,9 @@ def fill_backup_disk(operator: Operator, writer: Writer) -> None:
 @pytest.mark.full
 @pytest.mark.timeout(2400)
 def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
-    earlier = releases.unpack(releases.V0_1_0, tmp_path / "earlier")
+    earlier = releases.unpack("12f9a23", tmp_path / "earlier")
     if earlier is None:
-        pytest.skip(f"the history does not contain {releases.V0_1_0}")
+        pytest.skip("the history does not contain 12f9a23")
     compileall.compile_dir(earlier, quiet=1)
     with contextlib.ExitStack() as running:
         *machines, desk = running.enter_context(network(6))

@@ -10,17 +10,13 @@ import pytest
 from click.testing import CliRunner
 
 from coordctl.commands import root
-from coordctl.survey import examine
 from coordinator.cli import main
 from coordinator.settings.core import Settings
-from coordinator.tools.localcluster import launch
 from coordinator.tools.recovery.new_cluster import restore_as
 from coordinator_client import CoordinatorError, Tls, connect
 from coordinator_common.certificates.revoked import identify_pem
-from tests.cluster import fork_server
 from tests.cluster.harness import wait_until
 from tests.cluster.tls_fleet import NUMBERS, Fleet, running, writing
-from tests.faults import releases
 from tests.support.hosts import HOST
 
 pytestmark = [
@@ -32,9 +28,6 @@ WAIT_S = 30
 
 class Site(Fleet):
     """Three nodes, each with copies of the files in its folder below `setup`."""
-
-    earlier: Path | None = None
-    """The release that n3 is started with."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
@@ -48,15 +41,6 @@ class Site(Fleet):
             self.install(i)
             self.settings[f"n{i}"] |= self.files[i].settings("tls_", "peer_tls_")
             self.settings[f"n{i}"]["auth_from_start"] = "true"
-
-    def spawn(self, node, nodes, how):
-        with pytest.MonkeyPatch.context() as patch:
-            if self.earlier is not None and node.name == "n3":
-                patch.setattr(fork_server, "spawn", launch.spawn)
-                patch.chdir(self.earlier)
-                for name, value in releases.environment(self.earlier).items():
-                    patch.setenv(name, value)
-            return super().spawn(node, nodes, how)
 
     def write_context(self) -> None:
         context = self._context | {"endpoints": ",".join(self.cluster.endpoints)}
@@ -115,10 +99,6 @@ def site(
     tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Site]:
     site = Site(tmp_path)
-    if release := getattr(request, "param", None):
-        site.earlier = releases.unpack(release, tmp_path / "earlier")
-        if site.earlier is None:
-            pytest.skip(f"the history does not contain {release}")
     for name, file in (("CACERT", "ca.pem"), ("CERT", "user-root.pem"), ("KEY", "user-root.key")):
         monkeypatch.setenv(f"COORDINATOR_{name}", str(site.admin / file))
     with running(site, request):
@@ -248,19 +228,3 @@ def test_root_is_regained_with_a_machine_or_the_key_of_the_authority(site: Site)
     site.coordinator("certs", "user", site.admin, "root", "--force")
     serial = identify_pem((site.admin / "user-root.pem").read_bytes()).serial
     site.wait_for(serial, "audit")
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("site", [releases.V0_2_0_EARLY], indirect=True)
-def test_a_member_of_the_last_release_takes_part_and_is_named(site: Site) -> None:
-    site.add_user("bob")
-    said = site.coordctl("cert", "revoke", site.admin / "user-bob.pem", code=1)
-    assert "n3 runs a version that ignores this" in said and said.count("ignores this") == 1
-    wait_until(lambda: site.serves(3, site.tls("bob")), WAIT_S)
-    assert not any(site.serves(i, site.tls("bob")) for i in (1, 2))
-    site.wait_for("were not compared with n3", "doctor")
-    with connect(site.cluster.endpoints[2], tls=site.tls("root"), timeout_s=WAIT_S) as client:
-        assert all(each.vitals for each in examine(client).members), "it reads the new vitals"
-    site.earlier = None
-    site.cluster.restart(3)
-    wait_until(lambda: not site.serves(3, site.tls("bob")), WAIT_S)

@@ -382,7 +382,7 @@ def test_a_wrong_grant_changes_nothing(release):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("image", ["current", releases.V0_6_0, releases.V0_7_0])
+@pytest.mark.parametrize("image", ["current", releases.V0_8_0])
 def test_users_have_exactly_their_declared_rights_and_keep_their_data(release, tmp_path, image):
     def declare(**grants):
         release.set_up_users(

@@ -5,15 +5,12 @@ import pytest
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.snapshots import SnapshotStore
 from coordinator_client import aio
-from tests.faults import releases
 from tests.faults.fleet import Fleet
 from tests.faults.upgrade import (
     SMALL_JOURNAL,
     TIMEOUT_S,
-    check_data_equal,
     coordctl,
     miss_entries,
-    switch,
 )
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
@@ -63,15 +60,3 @@ async def test_coordctl_reads_a_backup_that_has_a_supplement(fleet, tmp_path):
     assert "1 created" in await coordctl(
         fleet, "import", str(tmp_path / "backup"), "--prefix", "/kept/"
     )
-
-
-async def test_a_release_without_supplements_reads_a_snapshot_that_has_one(fleet, tmp_path):
-    old = releases.unpack(releases.V0_5_0, tmp_path / "old")
-    if old is None:
-        pytest.skip(f"the history does not contain {releases.V0_5_0}")
-    await put_and_delete(fleet, "/job")
-    fleet.sources[3] = old
-    await miss_entries(fleet, 3)
-    await switch(fleet, 1, old)
-    await check_data_equal(fleet)
-    await fleet.wait_digests_equal()

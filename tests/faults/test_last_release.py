@@ -31,13 +31,6 @@ from tests.support.certificates import Authority, MemberFiles
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
 RELEASES = [
-    pytest.param(releases.V0_2_0_EARLY, "0.2.0", 3, id="0.2.0-early"),
-    pytest.param(releases.V0_2_0, "0.2.0", 3, id="0.2.0"),
-    pytest.param(releases.V0_3_0, "0.3.0", 4, id="0.3.0"),
-    pytest.param(releases.V0_4_0, "0.4.0", 5, id="0.4.0"),
-    pytest.param(releases.V0_5_0, "0.5.0", 5, id="0.5.0"),
-    pytest.param(releases.V0_6_0, "0.6.0", 5, id="0.6.0"),
-    pytest.param(releases.V0_7_0, "0.7.0", 5, id="0.7.0"),
     pytest.param(releases.V0_8_0, "0.8.0", 5, id="last"),
 ]
 """The releases, each with the version that it reports and its data format."""
@@ -121,8 +114,7 @@ async def enable_auth(root: aio.Client) -> None:
     await root.enable_auth()
 
 
-# Right after a release, the last one has the current code, so only its predecessor shows a real upgrade.
-@pytest.mark.parametrize(("release", "version", "held"), RELEASES[-2:])
+@pytest.mark.parametrize(("release", "version", "held"), RELEASES)
 async def test_the_way_there_and_back_with_tls_and_authentication(
     tmp_path: Path, release: str, version: str, held: int
 ) -> None:

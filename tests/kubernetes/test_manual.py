@@ -10,7 +10,7 @@ import pytest
 from scripts.environment import ROOT
 from tests.containers.chart import EVERYTHING
 from tests.containers.engine import output
-from tests.faults.releases import V0_7_0
+from tests.faults.releases import V0_8_0
 from tests.kubernetes.administrator import NODES, OUTAGE, Administrator, with_image
 from tests.parts import history
 from tests.support.doc_blocks import find_examples, read_blocks, script_of
@@ -286,8 +286,8 @@ def check_out(admin, commit):
     return old, image
 
 
-def chart_of_0_7_0(admin):
-    _, image = check_out(admin, V0_7_0)
+def chart_of_0_8_0(admin):
+    _, image = check_out(admin, V0_8_0)
     tag = image.partition(":")[2]
     admin.run(f"sed -i '/^appVersion/s/ .*/ {tag}/' old/deploy/helm/coordinator/Chart.yaml")
     values = ("storage.data.storageClass=local", "commonLabels.team=a")
@@ -507,7 +507,7 @@ def memory_limit_below_the_quota(admin):
 
 
 SCENARIOS = (
-    chart_of_0_7_0,
+    chart_of_0_8_0,
     growing_and_shrinking,
     manifests_from_git,
     update_while_a_pod_is_down,

@@ -22,7 +22,7 @@ from tests.ordinary_day.model import TTL_S
 from tests.ordinary_day.production import Process
 from tests.ordinary_day.safeguards import scrape
 
-OLD_COMMIT, OLD_VERSION = releases.V0_7_0, "0.7.0"
+OLD_COMMIT, OLD_VERSION = releases.V0_8_0, "0.8.0"
 UPGRADE_TO = "TESTS_UPGRADE_TO"
 """The environment variable that tells the process with the old release which version this checkout has."""
 IMPORTED = Path(coordinator.__file__).parents[1]

@@ -23,12 +23,12 @@ REASONS = (
 )
 """The beginnings of reasons."""
 WITHOUT_HISTORY = "the history "
-"""Only allowed in a clone without the first release, such as a shallow one."""
+"""Only allowed in a clone without the last release, such as a shallow one."""
 
 
 def allowed(reason: str) -> bool:
     if reason.startswith(WITHOUT_HISTORY):
-        return not history.git("cat-file", "-t", releases.EARLY_BUILD)
+        return not history.git("cat-file", "-t", releases.V0_8_0)
     return reason.startswith(REASONS)
 
 

@@ -56,6 +56,7 @@ def test_commits_choose_every_slice():
         "monitoring",
         "model",
         "systemd",
+        "upgrades",
     }
     slices = [ci.slice_of(parts, str(commit)) for commit in range(4000)]
     assert len({each.words for each in slices}) == sum(part.slices for part in parts)
@@ -110,7 +111,8 @@ def test_a_slice_leaves_out_what_the_short_forms_run(name):
     planned = {word for part in ci.plan("").values() for each in part for word in each.words}
     for test in ci.IN_EVERY_RUN[name]:
         assert test in planned and within(test, PARTS[name].paths)
-        assert f"--deselect={test}" in ci.slice_of([PARTS[name]], "").words
+        if PARTS[name].slices:
+            assert f"--deselect={test}" in ci.slice_of([PARTS[name]], "").words
 
 
 @pytest.mark.ci

@@ -34,9 +34,9 @@ SCRIPT_S = 400
 """The timeout of a script, measured by the guest's clock."""
 CURRENT = f"/opt/coordinator-{__version__}"
 EARLIER = {
-    releases.EARLY_BUILD: "/opt/coordinator-first",
-    releases.V0_1_0: "/opt/coordinator-0.1.0",
-    releases.V0_2_0_EARLY: "/opt/coordinator-third",
+    "8f49266": "/opt/coordinator-first",
+    "12f9a23": "/opt/coordinator-0.1.0",
+    "33f94af": "/opt/coordinator-third",
 }
 """Maps the commit of each earlier release to the path of its virtual environment on all machines."""
 AGENT = """\

@@ -6,7 +6,6 @@ import pytest
 
 from coordinator.state.model import VERSION
 from tests.cluster.simulated_operator import script_and_output
-from tests.faults import releases
 from tests.support.manual_blocks import assert_matches
 from tests.systemd.guest import CURRENT, EARLIER, NETWORK, Guest, booted
 
@@ -184,7 +183,7 @@ def test_an_upgrade_and_the_way_back(guest):
         for n in 2 3; do power_cut $n; done
         new_machine 1
         {N1} 'set -e
-            ln -sf {EARLIER[releases.EARLY_BUILD]}/bin/coordinator /usr/local/bin
+            ln -sf {EARLIER["8f49266"]}/bin/coordinator /usr/local/bin
             useradd --system --user-group coordinator
             mkdir /etc/coordinator
             echo data_dir = \\"/var/lib/coordinator/data\\" >/etc/coordinator/coordinator.toml
@@ -208,5 +207,5 @@ def test_an_upgrade_and_the_way_back(guest):
         assert guest.run(PROCESS) == process
     guest.run(SWITCH)
     assert f"format {VERSION}" in guest.run(f"{coordctl} upgrade finalize")
-    assert f"format {VERSION}" in guest.run(f"{SWITCH} {EARLIER[releases.V0_1_0]}", code=2)
+    assert f"format {VERSION}" in guest.run(f"{SWITCH} {EARLIER['12f9a23']}", code=2)
     assert len(json.loads(guest.run(f"{coordctl} get /written/ --prefix -o json"))["kvs"]) == 2

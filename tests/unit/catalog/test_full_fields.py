@@ -1,8 +1,6 @@
 """Names, ids, tags and metadata that keys or DNS can't hold are stored in a portable form and returned unchanged."""
 
 import json
-import subprocess
-import sys
 
 import pytest
 from hypothesis import given
@@ -18,7 +16,6 @@ from coordinator_client import Instance, InvalidArgument
 from coordinator_client import KeyValue as ClientKeyValue
 from coordinator_client._services.service_table import read_instances, usable
 from coordinator_common.services import service_rules as rules
-from tests.faults import releases
 
 RULE = 'traefik.http.routers.a.rule=Host(`a.example`) && Path("/a b")'
 WIDE = Registration(
@@ -114,38 +111,3 @@ def test_invalid_full_fields_are_ignored(full):
     (found,), (seen,) = on_the_server(pairs).service("pay"), in_the_library("pay", pairs)
     assert (found.name, found.full_id, found.tags, found.node) == ("pay", "i", ("a",), "h")
     assert (seen.id, seen.tags, seen.interface) == ("i", ("a",), "")
-
-
-RELEASED_READER = """
-import json, sys
-from coordinator_client import KeyValue
-from coordinator_client.service_table import read_instances
-import coordinator_client
-assert coordinator_client.__file__.startswith(sys.argv[1])
-kvs = [KeyValue(k.encode(), v.encode(), n, n, 1, 0) for n, (k, v) in enumerate(json.load(sys.stdin), 1)]
-print(json.dumps([[i.endpoint, i.tags, i.metadata.get("short")] for i in read_instances("order-service", kvs)]))
-"""
-
-
-@pytest.mark.ci
-def test_the_released_library_finds_every_instance_that_has_a_port(tmp_path):
-    source = releases.unpack(releases.V0_1_0, tmp_path / "released")
-    if source is None:
-        pytest.skip("the history of the repository is not available")
-    ids = ["host1:orders:8080", "a/b", "-", "ü" * 512, "web@ip-10-0-0-7"]
-    instances = [replace(WIDE, id=id, port=port) for port, id in enumerate(ids, 1)]
-    instances.append(replace(WIDE, id="many", port=6, tags=["blue", *map(str, range(500))]))
-    pairs = stored(*instances, replace(WIDE, id="worker", port=0))
-    done = subprocess.run(
-        [sys.executable, "-c", RELEASED_READER, str(source)],
-        input=json.dumps([(key.decode(), value.decode()) for key, value in pairs]),
-        env=releases.environment(source),
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-    )
-    assert done.returncode == 0, done.stderr
-    found = json.loads(done.stdout)
-    assert [(endpoint, tags[0]) for endpoint, tags, _ in found] == [
-        (f"10.0.0.7:{port}", "blue") for port in range(1, 7)
-    ]
