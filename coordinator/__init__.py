@@ -18,10 +18,6 @@ if os.path.isdir(_BUNDLED):
     # a separately installed raft-coordinator-client.
     sys.path.insert(0, _BUNDLED)
 
-from coordinator import _moved  # noqa: E402  # It needs the bundled library.
-
-_moved.install()
-
 if not TYPE_CHECKING:  # Type checkers would accept every name.
 
     def __getattr__(name):

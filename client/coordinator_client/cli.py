@@ -5,12 +5,9 @@ the client is installed beside the server: Python then finds the older `coordina
 older release's own `coordctl`.
 """
 
-from coordctl import EXIT_USAGE, main
+from coordctl import main
 
-__all__ = ["EXIT_USAGE", "main"]
-
-__path__: list[str] = []
-"""Makes this module a package, so that Python asks `_moved.py` for old names like `coordinator_client.cli.keys`."""
+__all__ = ["main"]
 
 if __name__ == "__main__":
     main()

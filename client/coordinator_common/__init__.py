@@ -3,7 +3,3 @@
 From the client library, this package imports only `coordinator_client.errors` and the messages in
 `coordinator_client.pb`.
 """
-
-from coordinator_common import _moved
-
-_moved.install()

@@ -335,7 +335,3 @@ def _answering(root: click.Context) -> Iterator[None]:
         if found := _answers(error, failed, root.meta[__name__]) or _with_next_step(error, failed):
             raise click.UsageError("\n".join(found), error.ctx) from error
         raise
-
-
-# Version 0.6.0 has these names, in the module `habits`.
-Habit, habits, KnowsHabits = Hint, hints, GroupWithHints

@@ -52,10 +52,6 @@ class Tls:
         return cls(**found) if any(found.values()) else None
 
 
-# Pickles name this module, because 0.7.0 knows the class only there.
-Tls.__module__ = "coordinator_common.certificates.tls"
-
-
 def ignored_variables() -> str:
     """Returns what to append to a TLS error of a client that got no `tls`; empty if the environment has none either."""
     names = ", ".join(name for name in VARIABLES.values() if os.environ.get(name))

@@ -7,7 +7,7 @@ package imports no gateway: it shares each marker with its writer through `coord
 `tests/unit/shares/table/` tries the operations of every interface at every limit.
 """
 
-from coordinator.node.writes.ways import SMALL_BYTES_MAX, Way, is_retry, needs_space
+from coordinator.node.writes.ways import SMALL_BYTES_MAX, Way
 from coordinator.shares.demand import item_claimed_by
 from coordinator.state import commands as c
 from coordinator.state.archive import FLAGS
@@ -21,9 +21,6 @@ from coordinator_common.services import service_rules as services
 from coordinator_common.services.service_reader import ALIAS, parse_state
 from coordinator_common.subtrees.kinds import CHECK_SLOTS, REVOKED, WEBHOOKS
 from coordinator_common.webhook_keys import PAUSED
-
-# The former path of this module also offers `is_retry` and `needs_space`; see `_moved.py`.
-__all__ = ["Rules", "is_retry", "needs_space", "way_of"]
 
 REPORT_BYTES_MAX = 12 * services.NOTE_SIZE_MAX + 256
 """The size of a state with the longest note, in which JSON may take 12 bytes for a character."""

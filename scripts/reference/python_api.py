@@ -12,7 +12,6 @@ from itertools import pairwise
 from types import UnionType
 from typing import Any
 
-from coordinator_common import tls_settings
 from scripts.reference.markdown import inline, listing, paragraphs, table
 from scripts.reference.python_topics import ERRORS_PAGE, TOPICS
 
@@ -133,9 +132,7 @@ class _Defaults(ast.NodeTransformer):
 
 def _definition(thing: Any) -> Any:
     """Returns the syntax tree of a class or function. For an overloaded function, it returns the implementation."""
-    # For the sake of pickles, `Tls` names another module than the one that defines it.
-    module = tls_settings.__name__ if thing is tls_settings.Tls else thing.__module__
-    body = _module(module).body
+    body = _module(thing.__module__).body
     return [node for node in body if getattr(node, "name", "") == thing.__name__][-1]
 
 

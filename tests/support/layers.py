@@ -253,7 +253,6 @@ PACKAGES = {
     "net.batches": allow("net.rpc work.scheduler", ""),
     "net.protobuf": allow("net.rpc", ""),
     "errors": allow("", "coordinator_common.statuses"),
-    "_moved": allow("", "coordinator_common._moved"),
     "version": allow("", "coordinator_common.commit"),
     "limit_log": allow("", "structlog"),
     "signals": allow("", ""),
@@ -418,7 +417,7 @@ CLIENT_PACKAGES = {
     ),
     "_model.values": allow(
         "coordinator_client._model.records coordinator_client._names coordinator_common.lazy "
-        "coordinator_client._model.hints coordinator_common.prefixes",
+        "coordinator_client._model.hints",
         "msgspec",
     ),
     "openfeature": allow(LIBRARY, "openfeature"),

@@ -13,9 +13,6 @@ from coordinator_client import _names
 from coordinator_client._model import hints
 from coordinator_common import lazy
 
-# This name is re-exported because programs written for 0.1.0 may import it from here.
-from coordinator_common.prefixes import prefix_end as prefix_end
-
 if TYPE_CHECKING:
     from coordinator_client._model.records import *  # noqa: F403  the names that the else branch exports lazily
 else:

@@ -119,3 +119,9 @@ def test_connection_options_are_completed() -> None:
     shell = ShellComplete(root, {}, "coordctl", "_COMPLETE")
     for words in ([], ["get"], ["user", "add"]):
         assert [each.value for each in shell.get_completions(words, "--end")] == ["--endpoints"]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("module", ["coordctl", "coordinator_client.cli"])
+def test_coordctl_runs_as_a_module(module: str) -> None:
+    assert BUILD in subprocess.check_output([sys.executable, "-m", module, "--version"], text=True)

@@ -27,18 +27,6 @@ SAMPLES = {
 }
 """An argument for each annotation in the constructors."""
 
-FROM_0_7_0 = [
-    (
-        b"ccoordinator_client.errors\nCompacted\n(Vgone\ntR(dVmessage\nVgone\nsVcompacted_revision\nI7\nsb.",
-        "compacted_revision",
-    ),
-    (
-        b"ccoordinator_client.errors\nPartlyDeleted\n(Vgone\ntR(dVmessage\nVgone\nsVdeleted\nI7\nsb.",
-        "deleted",
-    ),
-]
-"""The form in which 0.7.0 pickles errors: the class, the message as its only argument, and the attributes."""
-
 
 def exception_classes():
     for package in (coordinator_client, coordinator_common):
@@ -77,20 +65,6 @@ def test_every_exception_survives_pickle_and_copy():
     assert broken == set()
 
 
-@pytest.mark.parametrize(("pickled", "attribute"), FROM_0_7_0, ids=["Compacted", "PartlyDeleted"])
-def test_errors_that_an_older_release_has_pickled_can_be_loaded(pickled, attribute):
-    error = pickle.loads(pickled)
-    assert (str(error), error.message, getattr(error, attribute)) == ("gone", "gone", 7)
-
-
-def test_each_error_of_0_7_0_keeps_its_class_and_attributes():
-    # The library of 0.7.0 has pickled a list, with the class name, text, attributes and object of each error.
-    rows = pickle.loads(Path(__file__).with_name("errors_of_0_7_0.pickle").read_bytes())
-    for name, text, attributes, error in rows:
-        assert (type(error).__name__, str(error), vars(error)) == (name, text, attributes)
-    assert {type(row[-1]) for row in rows} < set(exception_classes())
-
-
 async def test_refusals_of_the_cluster_survive_pickle(client):
     revision = (await client.put("/a", "1")).revision
     for call in (client.get_session(7), client.get("/a", revision=revision + 9)):
@@ -100,8 +74,6 @@ async def test_refusals_of_the_cluster_survive_pickle(client):
         assert survives(raised.value, lambda error: pickle.loads(pickle.dumps(error)))
 
 
-def test_tls_is_pickled_under_the_name_that_0_7_0_knows():
+def test_the_settings_of_tls_survive_pickle():
     tls = coordinator_client.Tls("ca.pem")
-    pickled = pickle.dumps(tls, protocol=0)
-    assert b"ccoordinator_common.certificates.tls\nTls\n" in pickled
-    assert pickle.loads(pickled) == tls
+    assert pickle.loads(pickle.dumps(tls)) == tls

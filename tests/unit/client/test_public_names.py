@@ -86,7 +86,7 @@ import coordinator_client.testing.plugin  # pytest does that in every run
 private = {name.partition(".")[2] for name in sys.modules if name.startswith("coordinator_client._")}
 assert private == {"_names", "_process", "_process.isolation"}
 common = {name.partition(".")[2] for name in sys.modules if name.startswith("coordinator_common.")}
-assert common == {"_moved", "lazy"}
+assert common == {"lazy"}
 assert coordinator_client.testing.nodes.Nodes is coordinator_client.testing.Nodes
 import coordinator_client
 assert "connect" in dir(coordinator_client)

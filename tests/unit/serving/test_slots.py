@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coordinator.node.serving import slots as assignment
+from coordinator.serving import slots as assignment
 from coordinator.serving.slots import (
     ROOT,
     SLOTS,
