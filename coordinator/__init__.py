@@ -8,7 +8,6 @@ imports none of them. docs/develop/architecture.md has the map.
 
 import os.path
 import sys
-from typing import TYPE_CHECKING
 
 __version__ = "0.8.0"
 
@@ -17,14 +16,3 @@ if os.path.isdir(_BUNDLED):
     # An installed server uses its bundled client library, which has the server's version, even if other programs import
     # a separately installed raft-coordinator-client.
     sys.path.insert(0, _BUNDLED)
-
-if not TYPE_CHECKING:  # Type checkers would accept every name.
-
-    def __getattr__(name):
-        if name in ("Client", "aio", "connect"):
-            # `from coordinator import connect` would discard the text of an AttributeError.
-            raise ImportError(
-                f"cannot import name {name!r}: coordinator is the server's package; "
-                f"write `from coordinator_client import {name}`"
-            )
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

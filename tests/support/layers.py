@@ -416,8 +416,7 @@ CLIENT_PACKAGES = {
         "coordinator_common.http2 coordinator_common.pickling", "hpack msgspec"
     ),
     "_model.values": allow(
-        "coordinator_client._model.records coordinator_client._names coordinator_common.lazy "
-        "coordinator_client._model.hints",
+        "coordinator_client._model.records coordinator_client._names coordinator_common.lazy",
         "msgspec",
     ),
     "openfeature": allow(LIBRARY, "openfeature"),

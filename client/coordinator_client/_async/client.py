@@ -27,7 +27,7 @@ from coordinator_client._async.core.session import Session, open_request
 from coordinator_client._async.core.writes import Writes
 from coordinator_client._async.recipes.coordination import Coordination
 from coordinator_client._async.settings.configuration import Configuration
-from coordinator_client._model import calls, hints, reminders
+from coordinator_client._model import calls, reminders
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
 from coordinator_client._model.durations import FORMER, with_former_names
@@ -76,7 +76,6 @@ class Client(
     Quotas,
     Webhooks,
     io.Awaited,
-    hints.ForAttributes,
 ):
     """A client of one cluster; made by `connect`.
 
@@ -133,7 +132,6 @@ class Client(
     It is None if the constructor failed.
     """
 
-    @hints.for_calls
     def __init__(
         self,
         endpoints: str | Sequence[str],
@@ -722,7 +720,6 @@ class Client(
         return self._connection.reminders.add(cache, f"cache({prefix!r})", "it has no keys")
 
 
-@hints.for_calls
 def connect(
     endpoints: str | Sequence[str] | EllipsisType = ...,
     *,

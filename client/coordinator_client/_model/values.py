@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 
 from coordinator_client import _names
-from coordinator_client._model import hints
 from coordinator_common import lazy
 
 if TYPE_CHECKING:
@@ -25,7 +24,7 @@ LISTING_TRUTH = (
 )
 
 
-class KeyValue(msgspec.Struct, hints.ForAttributes, frozen=True, gc=False):
+class KeyValue(msgspec.Struct, frozen=True, gc=False):
     """One version of one key.
 
     A range read creates thousands of these objects. So this class is a msgspec struct, which is created in a fraction

@@ -23,7 +23,6 @@ from collections.abc import Callable
 from inspect import iscoroutinefunction, isfunction
 from typing import Any, Protocol
 
-from coordinator_client._model import hints
 from coordinator_client._process import uwsgi
 
 _log = logging.getLogger("coordinator_client")
@@ -70,11 +69,7 @@ def _checked(method: Callable[..., Any]) -> Callable[..., Any]:
     def call(*arguments: Any, **named: Any) -> Any:
         if not mark[0]:
             _restart()
-        try:
-            return method(*arguments, **named)
-        except TypeError as error:
-            hints.add(error, method, arguments, named)
-            raise
+        return method(*arguments, **named)
 
     return call
 

@@ -22,7 +22,6 @@ from collections.abc import Callable
 from operator import methodcaller
 from typing import Any
 
-from coordinator_client._model import hints
 from coordinator_client._process import collector, forks, signals, uwsgi
 from coordinator_client.errors import NotUsableHere, OutcomeUnknown
 from coordinator_common import logs
@@ -319,11 +318,7 @@ def public[**Arguments, Result](method: Callable[Arguments, Result]) -> Callable
             forks.check()
         if running and (collection := collector.current()) is not None:
             return _call_for_finalizer(collection, method, arguments, named)
-        try:
-            return method(*arguments, **named)
-        except TypeError as error:
-            hints.add(error, method, arguments, named)
-            raise
+        return method(*arguments, **named)
 
     return call
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import coordinator_client as api
 from coordinator_client import errors
-from coordinator_client._model import calls, hints, reminders
+from coordinator_client._model import calls, reminders
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
 from coordinator_client._model.durations import FORMER, with_former_names
@@ -76,7 +76,6 @@ class Client(
     Quotas,
     Webhooks,
     io.Awaited,
-    hints.ForAttributes,
 ):
     """A client of one cluster; made by `connect`.
 
@@ -133,7 +132,6 @@ class Client(
     It is None if the constructor failed.
     """
 
-    @hints.for_calls
     def __init__(
         self,
         endpoints: str | Sequence[str],
@@ -718,7 +716,6 @@ class Client(
         return self._connection.reminders.add(cache, f"cache({prefix!r})", "it has no keys")
 
 
-@hints.for_calls
 def connect(
     endpoints: str | Sequence[str] | EllipsisType = ...,
     *,

@@ -11,7 +11,6 @@ import inspect
 import logging
 import pathlib
 import threading
-import traceback
 import types
 from unittest import mock
 
@@ -22,9 +21,7 @@ import pytest
 import coordinator_client
 from coordinator_client import aio, errors
 from coordinator_client._async.settings import flags as flags_module
-from coordinator_client._model import guesses, hints
 from coordinator_client._services.grpc_channels.view import check_view
-from coordinator_common import lazy
 from tests.support.ports import NOWHERE
 from tests.support.waiting import until
 
@@ -72,53 +69,6 @@ async def after_the_block(client):
     pick(await inside(client.discover("nobody")))
 
 
-def import_from_the_server(_):
-    from coordinator import connect  # noqa: F401
-
-
-ENTRY = aio.KeyValue(b"/a", b"1", 1, 1, 1)
-GUESSED_ATTRIBUTES = [
-    (lambda c: c.set("/a", "1"), "'Client' object has no attribute 'set': use put(key, value)"),
-    (lambda c: c.create("/a"), "use put(key, value)"),
-    (lambda c: c.exists("/a"), "returns None for a missing key"),
-    (lambda c: c.get_prefix("/a"), "use range(key, prefix=True)"),
-    (lambda c: c.get_children("/a"), "use children(path)"),
-    (lambda c: c.lease(5), "session(ttl_s=…)"),
-    (lambda c: c.kv.get("/a"), "the client's own get(key)"),
-    (lambda c: c.hgetall("/a"), "use get, put, delete"),
-    (lambda c: c.lock("a").unlock(), "use release()"),
-    (lambda c: c.election("a").release(), "use resign()"),
-    (lambda c: c.rwlock("a").acquire(), "use reader() or writer()"),
-    (lambda c: c.counter("a").increment(), "use one of add, get, key, name"),
-    (lambda c: c.discover("pay").get(), "use instances()"),
-    (lambda c: c.flags().is_enabled("a"), "use get(key, default)"),
-    (lambda c: ENTRY.decode(), ".value for the value as bytes, .text for"),
-]
-GUESSED_ARGUMENTS = [
-    (
-        lambda c: c.put("/a", "1", ttl=5),
-        "Instead of 'ttl', use ttl_s. The parameters are put(key, value=b'', *, ttl_s",
-    ),
-    (lambda c: c.put("/a", "1", 5), "The parameters are put(key, value=b'', *, ttl_s"),
-    (lambda c: c.get("/a", prefix=True), "use range(key, prefix=True)"),
-    (lambda c: c.lock("a").acquire(timeout=1), "Instead of 'timeout', use timeout_s"),
-    (lambda c: c.lock("a").acquire(blocking=False), "use try_acquire()"),
-    (lambda c: c.lock(), "on_lost=None, timeout_s=None)"),
-    (lambda c: c.watch("/a", print), "Use a loop over the result of watch(key)"),
-    (
-        lambda c: c.register(name="a", host="b", port=1),
-        "use service. Instead of 'host', use address",
-    ),
-    (lambda c: aio.connect(host="db1", port=2379), "connect('db1:2379,db2:2379')"),
-    (lambda c: coordinator_client.connect(hosts="db1:2379"), "connect('db1:2379,db2:2379')"),
-    (lambda c: coordinator_client.connect("db1", 2379), "connect('db1:2379,db2:2379')"),
-    (lambda c: coordinator_client.Client("db1:2379"), "Use connect('host:port')"),
-]
-GUESSED = [
-    *((AttributeError, *row) for row in GUESSED_ATTRIBUTES),
-    *((TypeError, *row) for row in GUESSED_ARGUMENTS),
-    (ImportError, import_from_the_server, "from coordinator_client import connect"),
-]
 INVALID = [
     (lambda c: aio.connect("db1"), "'db1' is not host:port: give both, as in 127.0.0.1:2379"),
     (lambda c: aio.connect("http://db1:2379/v3"), "leave out the scheme and the path"),
@@ -216,7 +166,6 @@ NO_INSTANCE = [
     (after_the_block, "the view is closed, and gets no updates"),
 ]
 MISTAKES = [
-    *GUESSED,
     *((errors.InvalidArgument, *row) for row in INVALID),
     *((errors.NoInstance, *row) for row in NO_INSTANCE),
     (
@@ -301,29 +250,6 @@ async def test_each_mistake_is_explained(shop, caplog):
         assert words in message
 
 
-def test_the_blocking_client_explains_guesses_too():
-    with coordinator_client.connect(NOWHERE) as client:
-        for kind, mistake, words in GUESSED:
-            with pytest.raises(kind) as raised:
-                mistake(client)
-            assert words in str(raised.value)
-        with pytest.raises(AttributeError) as raised:
-            client.set("/a", "1")
-        assert raised.value.name == "set" and raised.value.obj is None
-        assert "Did you mean" not in "".join(traceback.format_exception_only(raised.value))
-
-
-def test_guessed_names_do_not_become_attributes():
-    for owners, entries in guesses.INSTEAD.items():
-        for owner in owners.split():
-            if owner[0].isupper():
-                double = mock.MagicMock(spec=getattr(coordinator_client, owner))
-                assert [name for name in " ".join(entries).split() if hasattr(double, name)] == []
-    assert getattr(ENTRY, "decode", None) is None
-    assert copy.deepcopy(ENTRY) == copy.copy(ENTRY) == ENTRY
-    assert "endpoints" in inspect.signature(aio.connect).parameters
-
-
 @pytest.mark.parametrize(
     ("kind", "other"), [(coordinator_client.Client, "__aenter__"), (aio.Client, "__enter__")]
 )
@@ -336,37 +262,6 @@ async def test_flags_and_settings_that_are_not_stored_yet_cause_no_warning(clien
     await inside(client.flags(), lambda flags: flags.get("planned", False))
     await inside(client.config("planned", report_version=False))
     assert [each for each in caplog.records if each.levelno >= logging.WARNING] == []
-
-
-def test_errors_of_the_program_get_no_hint():
-    class Plain(coordinator_client.Counter):
-        @property
-        def broken(self):
-            return None.real
-
-    class Fallback:
-        def __getattr__(self, name):
-            return name
-
-    class Mixed(coordinator_client.Counter, Fallback):
-        pass
-
-    def tags():
-        raise TypeError("got an unexpected keyword argument 'ttl'")
-        yield
-
-    with pytest.raises(AttributeError, match=r"^'NoneType' object has no attribute 'real'$"):
-        _ = Plain.__new__(Plain).broken
-    assert Mixed.__new__(Mixed).other == "other"
-    with pytest.raises(TypeError, match=r"^got an unexpected keyword argument 'ttl'$"):
-        coordinator_client.connect(tags())
-
-
-def test_an_error_stays_if_the_hints_cannot_be_loaded(monkeypatch):
-    monkeypatch.setattr(hints, "guesses", lazy.Module("._model.missing"))
-    assert not hasattr(ENTRY, "decode")
-    with pytest.raises(TypeError, match="unexpected keyword argument 'hosts'"):
-        aio.connect(hosts="db1:2379")
 
 
 async def test_unusual_arguments_that_work_are_accepted(shop, caplog):

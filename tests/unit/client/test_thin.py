@@ -22,7 +22,7 @@ UNUSED = {"grpc", "httpx", "mmh3", "rich.console", "tempfile", "tomllib", "yaml"
 UNUSED |= {"coordinator_common.certificates"}
 UNUSED |= {"coordinator_common.configuration", "coordinator_common.flags"}
 NOT_FOR_COORDCTL = """
-_model.guesses _model.quotas _model.records _model.webhooks _recipes _services.checks _services.grpc_channels
+_model.quotas _model.records _model.webhooks _recipes _services.checks _services.grpc_channels
 _services.stored_views _sync.recipes.lock _sync.recipes.queues _sync.settings.flags
 """
 
@@ -31,7 +31,7 @@ WHOLE_FOLDERS = {"_async.admin", "_async.core", "_process", "_transport"}
 FOR_KEYS = {
     "": "_blocking _names _version aio errors",
     "_async.": "client recipes recipes.coordination settings settings.configuration",
-    "_model.": "calls compares durations hints keepalive_schedule operations reminders values watch_cursor",
+    "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "coordinator_common.": "addresses dialing grpc_options key_ttl lazy logs mixed_clusters names pickling "
     "prefixes printing refusals session_marks sizes statuses tls_settings unreached validation",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "

@@ -5,7 +5,6 @@ import re
 
 from coordinator_client import errors
 from coordinator_client._async.core.keys import KeySpace
-from coordinator_client._model import hints
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Get, Put
 from coordinator_client._model.values import KeyValue
@@ -17,7 +16,7 @@ PAUSE_S_MAX = 0.1
 NUMBER_PATTERN = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
-class Counter(io.LoopBound, hints.ForAttributes):
+class Counter(io.LoopBound):
     """An integer in the cluster, which is 0 until a program adds to it; made by `Client.counter`.
 
     The key /counters/<name> contains the number as decimal text, between -2**63 and 2**63 - 1.

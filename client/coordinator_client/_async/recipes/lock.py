@@ -20,7 +20,6 @@ from coordinator_client._async.core.keepalive import CLOCK_JUMPED, CLUSTER_REPLA
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.session import SESSION_UNKNOWN, Session, wait_until_confirmed
 from coordinator_client._async.core.watch import Watch
-from coordinator_client._model import hints
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Compare, Key
 from coordinator_client._model.operations import Get, Owner, Put, Range
@@ -37,7 +36,7 @@ ALREADY_HELD = "ALREADY_HELD"
 """The reason in the RequestRefused for acquiring a lock object that is already held or being acquired."""
 
 
-class BaseLock(io.LoopBound, hints.ForAttributes):
+class BaseLock(io.LoopBound):
     """The base class of Lock, Semaphore and Election. It acquires and releases a lock, and detects the lock's loss.
 
     One object represents at most one holder at a time. Creating an object costs nothing, so make one for each task or
@@ -371,7 +370,7 @@ class Lock(BaseLock):
         return self
 
 
-class RWLock(hints.ForAttributes):
+class RWLock:
     """A fair lock that readers share and a writer holds alone; made by `Client.rwlock`.
 
     No contender overtakes another: a reader that arrives after a waiting writer waits for that writer. A `Client.lock`

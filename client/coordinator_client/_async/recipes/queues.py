@@ -16,7 +16,6 @@ from coordinator_client._async.core.key_changes import await_change
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.core.txn import Txn
-from coordinator_client._model import hints
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Delete, Get, Operation, Put, Range, owner_id
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
@@ -41,7 +40,7 @@ class _FreeItems:
     """The last key that was read, if more items follow it; otherwise empty."""
 
 
-class ItemQueue(io.LoopBound, hints.ForAttributes):
+class ItemQueue(io.LoopBound):
     """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
     _with_priority = False

@@ -12,7 +12,6 @@ from coordinator_client._async.core.cleanup import OnFailure
 from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.watch import Watch, fallback_deadline, next_batch
 from coordinator_client._async.views.live_view import LiveView, OnError, Reader
-from coordinator_client._model import hints
 from coordinator_client._model.values import EventBatch
 from coordinator_client._model.watch_cursor import StaleSnapshot
 from coordinator_client._services import absence
@@ -79,7 +78,7 @@ def _replaces(batch: EventBatch, revision: int) -> bool:
     return not isinstance(batch, StaleSnapshot) or batch.revision >= revision
 
 
-class ServiceView(LiveView[Change], hints.ForAttributes):
+class ServiceView(LiveView[Change]):
     """The instances of a service, updated in the background; made by `Client.discover`.
 
     Use it as a context manager. When the block is entered, `instances()` is at least as new as the cluster's state at

@@ -33,7 +33,7 @@ from coordinator_client._async.core.txn import Txn
 from coordinator_client._async.core.watch import Watch
 from coordinator_client._async.core.writes import Writes
 from coordinator_client._async.services.check_reporter import CheckReporter
-from coordinator_client._model import calls, hints
+from coordinator_client._model import calls
 from coordinator_client._model.compares import Compare, Key, selector
 from coordinator_client._model.operations import Delete, Get, Put
 from coordinator_client._model.values import Cause, Event, KeyValue
@@ -112,7 +112,7 @@ class _Past(NamedTuple):
     """The cause of a removal that the registration must not undo."""
 
 
-class Registration(Opening, hints.ForAttributes):
+class Registration(Opening):
     """An instance of a service, registered under its own session; made by `Client.register`.
 
     Use it as a context manager: the instance is registered at the start of the block and deregistered at the end. If

@@ -20,7 +20,6 @@ from coordinator_client._async.settings.flag_use import UseReporter
 from coordinator_client._async.views.live_view import LiveView, OnError, Reader
 from coordinator_client._async.views.progress import Progress
 from coordinator_client._async.views.view_saver import ViewSaver
-from coordinator_client._model import hints
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
 from coordinator_common.flags.definitions import key_fault
@@ -73,7 +72,7 @@ class FlagChanges(Reader[str]):
     """An iterator over the names of flags that change; made by `Flags.changes`."""
 
 
-class Flags(LiveView[str], hints.ForAttributes):
+class Flags(LiveView[str]):
     """All feature flags, updated in the background and evaluated in this program; made by `Client.flags`.
 
     Use it as a context manager. When the block is entered, all flags are loaded. While no node can be reached, the

@@ -13,7 +13,6 @@ from types import TracebackType
 from typing import Any, Self
 
 from coordinator_client import errors
-from coordinator_client._model import hints
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Compare, Key
 from coordinator_client._model.operations import Get, Owner, Put, Range
@@ -38,7 +37,7 @@ ALREADY_HELD = "ALREADY_HELD"
 """The reason in the RequestRefused for acquiring a lock object that is already held or being acquired."""
 
 
-class BaseLock(io.LoopBound, hints.ForAttributes):
+class BaseLock(io.LoopBound):
     """The base class of Lock, Semaphore and Election. It acquires and releases a lock, and detects the lock's loss.
 
     One object represents at most one holder at a time. Creating an object costs nothing, so make one for each task or
@@ -373,7 +372,7 @@ class Lock(BaseLock):
         return self
 
 
-class RWLock(hints.ForAttributes):
+class RWLock:
     """A fair lock that readers share and a writer holds alone; made by `Client.rwlock`.
 
     No contender overtakes another: a reader that arrives after a waiting writer waits for that writer. A `Client.lock`

@@ -11,7 +11,6 @@ from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
-from coordinator_client._model import hints
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Delete, Get, Operation, Put, Range, owner_id
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
@@ -43,7 +42,7 @@ class _FreeItems:
     """The last key that was read, if more items follow it; otherwise empty."""
 
 
-class ItemQueue(io.LoopBound, hints.ForAttributes):
+class ItemQueue(io.LoopBound):
     """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
     _with_priority = False

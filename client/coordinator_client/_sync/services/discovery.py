@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Self
 
 import coordinator_client as api
 from coordinator_client import errors
-from coordinator_client._model import hints
 from coordinator_client._model.values import EventBatch
 from coordinator_client._model.watch_cursor import StaleSnapshot
 from coordinator_client._process import signals
@@ -82,7 +81,7 @@ def _replaces(batch: EventBatch, revision: int) -> bool:
     return not isinstance(batch, StaleSnapshot) or batch.revision >= revision
 
 
-class ServiceView(LiveView[Change], hints.ForAttributes):
+class ServiceView(LiveView[Change]):
     """The instances of a service, updated in the background; made by `Client.discover`.
 
     Use it as a context manager. When the block is entered, `instances()` is at least as new as the cluster's state at

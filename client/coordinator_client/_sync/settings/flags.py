@@ -8,7 +8,6 @@ from typing import Any, Self, cast
 from uuid import UUID
 
 from coordinator_client import errors
-from coordinator_client._model import hints
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._process import signals
 from coordinator_client._services.stored_views import StoredView
@@ -74,7 +73,7 @@ class FlagChanges(Reader[str]):
     """An iterator over the names of flags that change; made by `Flags.changes`."""
 
 
-class Flags(LiveView[str], hints.ForAttributes):
+class Flags(LiveView[str]):
     """All feature flags, updated in the background and evaluated in this program; made by `Client.flags`.
 
     Use it as a context manager. When the block is entered, all flags are loaded. While no node can be reached, the
