@@ -146,7 +146,7 @@ async def measure(folder: Path, options: argparse.Namespace) -> dict[str, object
         await asyncio.to_thread(cluster.start)
         async with (
             aio.connect(cluster.endpoints, shuffle=False) as client,
-            client.session(ttl=60) as session,
+            client.session(ttl_s=60) as session,
         ):
             await write_paced(client, options.rate, 2.0)
             began_cpu_s = cpu_s(cluster)

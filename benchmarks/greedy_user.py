@@ -321,7 +321,7 @@ async def measure(cluster: Cluster, options: argparse.Namespace) -> bool:
         client = aio.connect(addresses, user="quiet", password=PASSWORD)
         await stack.enter_async_context(client)
         for number in range(INSTANCES):
-            instance = client.register("quiet", "127.0.0.1", 8000 + number, ttl=INSTANCE_TTL_S)
+            instance = client.register("quiet", "127.0.0.1", 8000 + number, ttl_s=INSTANCE_TTL_S)
             await stack.enter_async_context(instance)
 
         async def instances() -> set[tuple[str, int, int]]:

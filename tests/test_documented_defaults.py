@@ -94,7 +94,7 @@ def test_the_table_has_the_real_defaults() -> None:
             "zookeeper_session_timeout_ms_min", "zookeeper_session_timeout_ms_max"
         ),
         "instances that are kept after a mass expiry": settings("guard_window_ms"),
-        "a health check": [check.interval, check.timeout, check.failures_before_critical],
+        "a health check": [check.interval_s, check.timeout_s, check.failures_before_critical],
         "a request of a webhook": settings("webhook_request_ms"),
         "the silence of a watch that asked for progress messages": settings(
             "watch_progress_ms", "etcd_progress_ms"
@@ -171,8 +171,8 @@ def test_sentences_have_the_real_defaults() -> None:
         "--timeout": TIMEOUT_S_DEFAULT,
         "ttl_s of http.md": Registration(address="10.0.0.7", port=80).ttl_s,
         "lease": DURATION_S,
-        "interval_s": check.interval,
-        "timeout_s of health.md": check.timeout,
+        "interval_s": check.interval_s,
+        "timeout_s of health.md": check.timeout_s,
         "failures_before_critical": check.failures_before_critical,
         "validity": CERTIFICATE_DAYS * DAY_S,
         "authority": AUTHORITY_DAYS * DAY_S,

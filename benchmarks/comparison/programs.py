@@ -244,7 +244,7 @@ class Programs:
     async def _start(self, number: int, service: str, followed: list[str]) -> None:
         client = aio.connect(self._fleet.endpoints, timeout_s=60, tls=self._fleet.tls)
         registration = client.register(
-            service, "127.0.0.1", 8000, id=f"i{number}", disconnect_grace=self._fleet.grace_s
+            service, "127.0.0.1", 8000, id=f"i{number}", disconnect_grace_s=self._fleet.grace_s
         )
         await registration.open()
         views = [await client.discover(name).open() for name in followed]

@@ -216,9 +216,9 @@ def register(
     Without COMMAND, the instance stays registered until coordctl is interrupted.
     """
     pace = {
-        "interval": check_interval,
-        "timeout": check_timeout,
-        "deregister_critical_after": deregister_after,
+        "interval_s": check_interval,
+        "timeout_s": check_timeout,
+        "deregister_critical_after_s": deregister_after,
     }
     checks = checks_of(check_http, check_tcp, check_grpc, pace)
     if deregister_after is not None and not checks:
@@ -227,6 +227,7 @@ def register(
         raise click.UsageError("--register-first needs a COMMAND")
     if command:
         require_unix()
+    validation.wait(ttl, "--ttl")
     validation.wait(drain, "drain")
     with dying_of_signal(), printing_client_logs(), options().connect() as client:
         registration = client.register(
@@ -234,8 +235,8 @@ def register(
             address,
             port,
             id=id,
-            ttl=ttl,
-            disconnect_grace=None if no_grace else grace,
+            ttl_s=ttl,
+            disconnect_grace_s=None if no_grace else grace,
             metadata=metadata,
             tags=tag,
             weight=weight,
@@ -243,7 +244,7 @@ def register(
             version=instance_version,
             checks=checks,
             # If COMMAND ends by itself, there is nothing left to drain.
-            drain=0.0 if command else drain,
+            drain_s=0.0 if command else drain,
             wait_s=START_WAIT_S if command and not register_first else None,
         )
         with registration:

@@ -17,7 +17,7 @@ from coordctl.readable import lacks_root, report_partial
 from coordctl.service_names import ServiceNames, service_names
 from coordctl.signals import wait_for_signal
 from coordinator_client import Session, SessionRecord
-from coordinator_common import standard_streams
+from coordinator_common import standard_streams, validation
 
 WITHOUT_TTL_S = 100 * 365 * 86_400
 """The TTL that the cluster stores for a session that a Consul client opened without a TTL."""
@@ -62,8 +62,9 @@ def session() -> None:
 @shared_options
 def open_session(ttl: float, grace: float | None, metadata: dict[str, str], keep: bool) -> None:
     """Opens a session and prints its id. Without --keep, the session expires after --ttl seconds."""
+    validation.wait(ttl, "--ttl")
     with options().connect() as client:
-        opened = client.session(ttl, disconnect_grace=grace, metadata=metadata).open()
+        opened = client.session(ttl, disconnect_grace_s=grace, metadata=metadata).open()
         show = partial(show_opened, opened)
         if not keep:
             show()

@@ -145,9 +145,6 @@ def _class(kind: type) -> Iterator[str]:
     if start and ast.get_docstring(start) and "made by" not in text:
         yield from _function(kind.__name__, start)
     attributes.pop("KIND", None)
-    attributes.pop("DURATIONS", None)
-    for name in getattr(kind, "DURATIONS", ()):
-        attributes[name] = (f"`{name}_s` or `{name}`", *attributes[name][1:])
     yield table(("attribute", "type and default", "meaning"), attributes.values())
     if kind.__name__ == "Client":
         yield "Its methods are listed [by topic](python-api.md#topics)."
@@ -189,9 +186,7 @@ def _collect(
             attributes[name] = (f"`{name}`", kind and f"`{kind}`", inline(text))
 
     for node, following in pairwise([*body, None]):
-        if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
-            _collect(node.orelse, attributes, methods)
-        elif isinstance(node, ast.FunctionDef):
+        if isinstance(node, ast.FunctionDef):
             decorators = " ".join(map(ast.unparse, node.decorator_list))
             if "property" in decorators:
                 add(node.name, _source(node.returns), ast.get_docstring(node) or "")
@@ -217,7 +212,7 @@ def _source(node: ast.expr | None) -> str:
 
 
 def _function(name: str, function: ast.FunctionDef) -> Iterator[str]:
-    parameters = [each for each in _parameters(function.args) if not each.endswith("= FORMER")]
+    parameters = list(_parameters(function.args))
     result = _source(function.returns)
     result = "" if result in ("", "None") else f" -> {result}"
     signature = f"{name}({', '.join(parameters)}){result}"

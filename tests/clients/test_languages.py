@@ -190,7 +190,7 @@ def test_instances_are_listed_exactly_while_they_live(
         client.discover("web", healthy=True) as view,
         greeter() as port,
         greeter() as marker,
-        client.register("web", "127.0.0.1", port, id="python", ttl=TTL_S),
+        client.register("web", "127.0.0.1", port, id="python", ttl_s=TTL_S),
     ):
         live = {each.id: each.endpoint for each in view.wait_for(len(kinds) + 1, WAIT_S)}
         everyone = set(live.values())

@@ -40,7 +40,7 @@ def main() -> None:
     server.start()
     with (
         coordinator_client.connect(endpoints) as client,
-        client.register(SERVICE, "127.0.0.1", port, id=id, ttl=5, drain=DRAIN_S),
+        client.register(SERVICE, "127.0.0.1", port, id=id, ttl_s=5, drain_s=DRAIN_S),
     ):
         print("registered", flush=True)
         sys.stdin.read()

@@ -93,7 +93,7 @@ class Interfaces(contextlib.ExitStack):
         """Registers service instances. The tests never ask a tool to change their keys."""
         self._ask("eureka", "POST", "/eureka/apps/SHOP", json={"instance": EUREKA})
         self._ask("consul", "PUT", "/v1/agent/service/register", json={"Name": "db", "Port": 1})
-        self.enter_context(self.client.register("web", address="10.0.0.1", port=80, ttl=3600))
+        self.enter_context(self.client.register("web", address="10.0.0.1", port=80, ttl_s=3600))
 
     def put(self, key: str) -> None:
         """Writes a key through an interface that is chosen at random from the interfaces that can reach the key."""
@@ -133,7 +133,7 @@ class Interfaces(contextlib.ExitStack):
             if sessions:
                 self._create(f"{path}alive", self.value(b"secret"), PRIVATE, ephemeral=True)
         if sessions:
-            self._session = self._session or self.client.session(ttl=3600).open()
+            self._session = self._session or self.client.session(ttl_s=3600).open()
             self.client.put(f"{prefix}leased", self.value(), session=self._session)
 
     def _create(self, path: str, value: bytes | None, acl: list, **kind: bool) -> str:

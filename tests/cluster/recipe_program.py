@@ -72,28 +72,28 @@ class Worker:
 
     async def lock(self, number: int) -> dict[str, object]:
         """Increments a number without any check, which is only correct under mutual exclusion."""
-        async with self._client.lock("alone", ttl=TTL_S) as lock:
+        async with self._client.lock("alone", ttl_s=TTL_S) as lock:
             found = await self._number("/lock/number")
             await lock.guarded_put("/lock/number", str(found + 1))
             return {"number": found + 1, "fence": lock.fence}
 
     async def write(self, number: int) -> dict[str, object]:
         """Writes the same value to two keys in turn. A reader without the lock could see different values."""
-        async with self._client.rwlock("shared", ttl=TTL_S).writer() as writer:
+        async with self._client.rwlock("shared", ttl_s=TTL_S).writer() as writer:
             found = await self._number("/rwlock/left")
             for side in ("left", "right"):
                 await writer.guarded_put(f"/rwlock/{side}", str(found + 1))
             return {"number": found + 1}
 
     async def read(self, number: int) -> dict[str, object]:
-        async with self._client.rwlock("shared", ttl=TTL_S).reader():
+        async with self._client.rwlock("shared", ttl_s=TTL_S).reader():
             left = await self._number("/rwlock/left")
             await asyncio.sleep(0)
             return {"left": left, "right": await self._number("/rwlock/right")}
 
     async def semaphore(self, number: int) -> dict[str, object]:
         mine = f"/semaphore/{self._name}"
-        async with self._client.semaphore("few", PERMITS, ttl=TTL_S) as permit:
+        async with self._client.semaphore("few", PERMITS, ttl_s=TTL_S) as permit:
             await permit.guarded_put(mine)
             inside = (await self._client.range("/semaphore/", prefix=True)).count
             await asyncio.sleep(PACE_S)
@@ -101,7 +101,7 @@ class Worker:
             return {"inside": inside}
 
     async def lead(self, number: int) -> dict[str, object]:
-        election = self._client.election("head", ttl=TTL_S)
+        election = self._client.election("head", ttl_s=TTL_S)
         async with election:
             fence = await election.campaign(self._name)
             leader = await election.leader()
@@ -164,7 +164,7 @@ class Worker:
             if self._name == "p0":
                 await self._client.put(f"{stage}/last", str(self._stop.is_set()))
             await self._client.put(f"{stage}/came/{self._name}")
-            double = self._client.double_barrier("stage", self._count, ttl=TTL_S)
+            double = self._client.double_barrier("stage", self._count, ttl_s=TTL_S)
             await double.enter()
             came = (await self._client.range(f"{stage}/came/", prefix=True)).count
             kv = await self._client.get(f"{stage}/last")

@@ -249,7 +249,7 @@ class Python(Program):
         checks = None
         if self.check:
             fields = {
-                name.removesuffix("_ms"): value / 1000 if name.endswith("_ms") else value
+                name.replace("_ms", "_s"): value / 1000 if name.endswith("_ms") else value
                 for name, value in self.check.items()
             }
             checks = {CHECK: {"ttl": TtlCheck, "http": HttpCheck}[fields.pop("kind")](**fields)}
@@ -258,7 +258,7 @@ class Python(Program):
             HOST,
             self.port,
             id=self.id,
-            ttl=self.ttl_s,
+            ttl_s=self.ttl_s,
             status=self.first_state,
             metadata=self.metadata,
             checks=checks,

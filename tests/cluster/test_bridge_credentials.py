@@ -17,8 +17,8 @@ def test_credentials_and_tls(system: str, tmp_path: Path) -> None:
     with (
         guarded(tmp_path / "theirs", "their p@ss") as (old, their_tls, theirs, their_token),
         guarded(tmp_path / "ours", "ours") as (new, our_tls, ours, our_token),
-        theirs.register("old", "127.0.0.1", 1, ttl=600),
-        ours.register("new", "127.0.0.1", 2, ttl=600),
+        theirs.register("old", "127.0.0.1", 1, ttl_s=600),
+        ours.register("new", "127.0.0.1", 2, ttl_s=600),
     ):
         command = [f"bridge-{system}", *files(f"{system}-", their_tls), *files("", our_tls)]
         command += ["--to", new.gateways[system], "--ttl", "6", "--from"]

@@ -30,7 +30,7 @@ from tests.cluster.harness import Cluster, wait_until
 pytestmark = pytest.mark.full
 
 WAIT_S = 20.0
-PACE: dict[str, Any] = {"interval": 1.0, "failures_before_critical": 1}
+PACE: dict[str, Any] = {"interval_s": 1.0, "failures_before_critical": 1}
 
 
 @contextlib.contextmanager
@@ -142,7 +142,7 @@ def test_targets_of_all_kinds_fail_and_recover(shared_cluster: Cluster) -> None:
 def test_an_instance_with_a_failing_check_is_removed_and_subscribers_see_the_reason(
     shared_cluster: Cluster,
 ) -> None:
-    checks = {"tcp": TcpCheck(deregister_critical_after=1.0, **PACE)}
+    checks = {"tcp": TcpCheck(deregister_critical_after_s=1.0, **PACE)}
     with connect(shared_cluster.endpoints) as client, client.discover("gone") as view:
         changes = view.changes()
         with client.register("gone", "127.0.0.1", 1, id="g-1", checks=checks) as mine:
@@ -172,7 +172,7 @@ def test_other_nodes_take_over_the_checks_of_a_killed_node(cluster: Cluster) -> 
     with connect(cluster.endpoints) as client, contextlib.ExitStack() as stack:
         port = stack.enter_context(listening())
         checks = {"tcp": TcpCheck(**PACE)}
-        with client.register("moved", "127.0.0.1", port, id="m-1", checks=checks, ttl=30):
+        with client.register("moved", "127.0.0.1", port, id="m-1", checks=checks, ttl_s=30):
             wait_checks(client, "moved", {"tcp": "passing"})
             number, holders = slot_of("moved", "m-1"), [node.name for node in cluster.nodes]
             (owner,) = (name for name in holders if number in share_of(name, holders))

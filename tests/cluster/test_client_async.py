@@ -35,7 +35,7 @@ async def test_sessions_watches_and_registrations_survive_the_death_of_their_nod
         client.session(TTL_S, on_lost=losses.append) as session,
         client.watch("/w/", prefix=True) as watch,
         client.discover("pay") as view,
-        client.register("pay", "127.0.0.1", 80, id="i-1", ttl=TTL_S) as mine,
+        client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=TTL_S) as mine,
     ):
         await session.put("/ephemeral")
         await view.wait_for(1, WAIT_S)

@@ -33,7 +33,7 @@ def coordctl(shared_cluster):
 @pytest.mark.ci
 def test_commands_keep_the_session(client, coordctl, tmp_path):
     (file := tmp_path / "app.yaml").write_text("a: 2")
-    with client.session(ttl=600) as session:
+    with client.session(ttl_s=600) as session:
         client.put(FLAG, DEFINITION, session=session)
         first = client.put(DOCUMENT, "a: 1", session=session).revision
         coordctl("flag", "export", str(flags := tmp_path / "flags.json"))
@@ -56,7 +56,7 @@ def test_leaving_a_session_is_asked_for_or_reported(client, coordctl):
     def puts(*keys, **more):
         return [{"put": {"key": key, **more}} for key in keys]
 
-    with client.session(ttl=600) as session:
+    with client.session(ttl_s=600) as session:
         for key in "abcd":
             client.put(key, session=session)
         assert coordctl("put", "a", "1", "--session", "0") == ""

@@ -54,7 +54,7 @@ async def run(cluster: Cluster, seconds: float) -> None:
         async with asyncio.TaskGroup() as group:
             for client, one in zip(clients, seen, strict=True):
                 group.create_task(follow(client, one, stop))
-            async with clients[0].session(ttl=8.0) as session:
+            async with clients[0].session(ttl_s=8.0) as session:
                 await session.put("/e", "here")
                 async with writers(cluster.endpoints) as running:
                     count = await rounds(cluster, seconds, seed)

@@ -27,7 +27,7 @@ from contextlib import ExitStack
 import coordinator_client as coordinator
 with coordinator.connect(sys.argv[1]) as client, ExitStack() as stack:
     for id in sys.argv[2:]:
-        stack.enter_context(client.register("fleet", "127.0.0.1", 8080, id=id, ttl=3))
+        stack.enter_context(client.register("fleet", "127.0.0.1", 8080, id=id, ttl_s=3))
     print("registered", flush=True)
     time.sleep(60)
 """

@@ -58,7 +58,7 @@ def test_programs_start_while_the_whole_cluster_is_down(
     path = tmp_path / "pay.view"
     with (
         coordinator_client.connect(cluster.endpoints) as client,
-        client.register("pay", "10.0.0.1", 80, id="a", ttl=60, disconnect_grace=None),
+        client.register("pay", "10.0.0.1", 80, id="a", ttl_s=60, disconnect_grace_s=None),
         client.discover("pay", keep_in=path) as view,
     ):
         program, found = follow(cluster, path)

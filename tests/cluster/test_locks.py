@@ -29,7 +29,7 @@ from coordinator_client import FenceStale, SessionLost, Unavailable, OutcomeUnkn
 ADDRESSES, NAME, TTL_S, HOLD_S, CONTENDERS, TURNS = *sys.argv[1:3], *map(float, sys.argv[3:])
 
 async def take_turn(client, number):
-    async with client.lock("count", ttl=TTL_S) as lock:
+    async with client.lock("count", ttl_s=TTL_S) as lock:
         kv = await client.get("/count")
         count = int(kv.text.split()[0]) if kv else 0
         await lock.guarded_put("/holds", NAME)

@@ -33,7 +33,7 @@ def succeed(address: str, method: str, path: str, body: object = None) -> None:
 
 
 def by_library(node: Node, port: int) -> Registered:
-    with connect(node.client) as client, client.register("shop", HOST, port, ttl=TTL_S):
+    with connect(node.client) as client, client.register("shop", HOST, port, ttl_s=TTL_S):
         yield
 
 

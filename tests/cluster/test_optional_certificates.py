@@ -256,7 +256,7 @@ def test_a_running_cluster_changes_node_by_node_and_back_without_a_failed_call(t
         secured(tmp_path, 3, auth_from_start=True) as cluster,
         cluster.connect(*cluster.of_root) as root,
         Programs("python", root, "shop") as programs,
-        root.lock("held", ttl=WAIT_S) as lock,
+        root.lock("held", ttl_s=WAIT_S) as lock,
         writing(root, "/certificate"),
     ):
         programs.add("0")

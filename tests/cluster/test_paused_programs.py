@@ -17,7 +17,7 @@ pytestmark = pytest.mark.full
 BLOCKING = """
 import contextlib, sys, time, coordinator_client
 with coordinator_client.connect(sys.argv[1], shuffle=False, transport=sys.argv[2]) as client:
-    with client.register("paused", "127.0.0.1", 1, ttl=30):
+    with client.register("paused", "127.0.0.1", 1, ttl_s=30):
         print(flush=True)
         while True:
             with contextlib.suppress(coordinator_client.CoordinatorError):
@@ -29,7 +29,7 @@ import asyncio, contextlib, sys
 from coordinator_client import CoordinatorError, aio
 async def main():
     async with aio.connect(sys.argv[1], shuffle=False, transport=sys.argv[2]) as client:
-        async with client.register("paused", "127.0.0.1", 1, ttl=30):
+        async with client.register("paused", "127.0.0.1", 1, ttl_s=30):
             print(flush=True)
             while True:
                 with contextlib.suppress(CoordinatorError):

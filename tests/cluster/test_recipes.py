@@ -174,7 +174,7 @@ async def test_barriers_hold_and_open_while_the_leader_is_killed(
     async def run(number: int) -> None:
         client = clients[number % CLIENTS]
         await client.barrier("go").wait(WAIT_S)
-        async with client.double_barrier("together", 6, ttl=TTL_S):
+        async with client.double_barrier("together", 6, ttl_s=TTL_S):
             inside.append(number)
             # No client leaves before all have entered.
             async with asyncio.timeout(WAIT_S):

@@ -103,8 +103,8 @@ def test_instances_stay_as_they_are(cluster, tmp_path, kind, trouble):
                 80,
                 id=id,
                 status="starting",
-                ttl=TTL_S,
-                disconnect_grace=GRACE_S,
+                ttl_s=TTL_S,
+                disconnect_grace_s=GRACE_S,
             )
             own[id] = programs.enter_context(registration)
         programs.enter_context(held(address, f"127.0.0.1:{ports[kind == 'nginx-shipped']}"))

@@ -38,9 +38,9 @@ Story = Iterator[None]
 def of_library(node: Node) -> Story:
     with (
         connect(node.client, timeout_s=WAIT_S) as client,
-        client.register("pay", HOST, 80, ttl=TTL_S) as instance,
+        client.register("pay", HOST, 80, ttl_s=TTL_S) as instance,
     ):
-        lock, session = client.lock("early", ttl=TTL_S), instance.session
+        lock, session = client.lock("early", ttl_s=TTL_S), instance.session
         lock.acquire()
         key = lock.key
         yield
@@ -214,7 +214,10 @@ def test_fences_grow_across_restores_and_keys_end_with_their_ttl(
     lock()
     from_backup(cluster, first)
     lock()
-    with connect(cluster.endpoints, timeout_s=WAIT_S) as client, client.session(ttl=10) as session:
+    with (
+        connect(cluster.endpoints, timeout_s=WAIT_S) as client,
+        client.session(ttl_s=10) as session,
+    ):
         client.put("/owned", session=session)
         second = save(cluster, tmp_path / "second")
     for file in second, first, first, second:

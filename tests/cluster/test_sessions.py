@@ -18,7 +18,7 @@ SERVICE = """
 import sys, time
 import coordinator_client as coordinator
 with coordinator.connect(sys.argv[1]) as client:
-    with client.register("payments", "127.0.0.1", 8080, id="doomed", ttl=float(sys.argv[2])):
+    with client.register("payments", "127.0.0.1", 8080, id="doomed", ttl_s=float(sys.argv[2])):
         print("registered", flush=True)
         time.sleep(60)
 """
@@ -70,7 +70,7 @@ GRACEFUL = """
 import sys, time
 import coordinator_client as coordinator
 with coordinator.connect(sys.argv[1]) as client:
-    with client.session(ttl=20.0, disconnect_grace=0.5) as session:
+    with client.session(ttl_s=20.0, disconnect_grace_s=0.5) as session:
         session.put("/g", "here")
         time.sleep(0.5)  # for the first keep-alive, which ties the session to its stream
         print("ready", flush=True)
@@ -113,7 +113,7 @@ async def test_no_session_ends_when_a_node_is_stopped_or_killed(cluster: Cluster
     async with (
         aio.connect(order, shuffle=False) as client,
         aio.connect(cluster.endpoints) as witness,
-        client.session(ttl=20.0, disconnect_grace=1.0) as session,
+        client.session(ttl_s=20.0, disconnect_grace_s=1.0) as session,
     ):
         await session.put("/g", "here")
         await asyncio.to_thread(cluster.restart, leader % 3 + 1)  # ends it with SIGTERM
@@ -136,7 +136,7 @@ async def test_a_client_on_a_killed_node_keeps_its_session_through_another(
         aio.connect(order, shuffle=False) as client,
         aio.connect(cluster.endpoints) as witness,
     ):
-        async with client.session(ttl=TTL_S) as session:
+        async with client.session(ttl_s=TTL_S) as session:
             await session.put("/e", "here")
             while session.endpoint is None:
                 await asyncio.sleep(0.01)
@@ -152,7 +152,7 @@ async def test_a_client_on_a_killed_node_keeps_its_session_through_another(
 
 @pytest.mark.full
 async def test_sessions_survive_their_leader_and_a_restart_of_all_nodes(cluster: Cluster) -> None:
-    async with aio.connect(cluster.endpoints) as client, client.session(ttl=6.0) as session:
+    async with aio.connect(cluster.endpoints) as client, client.session(ttl_s=6.0) as session:
         await session.put("/e", "here")
         leader = await asyncio.to_thread(cluster.leader)
         await asyncio.to_thread(cluster.kill, leader)
@@ -178,7 +178,7 @@ async def test_a_silent_session_ends_on_all_nodes_with_the_cause(cluster: Cluste
             "client = c.connect(sys.argv[1])\n"
             # The first call loads the transport and connects. That time would count against the short TTL.
             "client.get('/e/1')\n"
-            "session = client.session(ttl=1.0).open()\n"
+            "session = client.session(ttl_s=1.0).open()\n"
             "session.put('/e/1', ''), session.put('/e/2', '')\n"
             "print('ready', flush=True)\n"
             "time.sleep(60)\n",
@@ -209,7 +209,7 @@ async def test_a_silent_session_ends_on_all_nodes_with_the_cause(cluster: Cluste
 async def test_a_session_survives_many_changes_of_leader(cluster: Cluster) -> None:
     async with (
         aio.connect(cluster.endpoints) as client,
-        client.session(ttl=5.0) as session,
+        client.session(ttl_s=5.0) as session,
     ):
         await session.put("/e", "here")
         for _ in range(8):

@@ -129,7 +129,7 @@ def nodes(tmp_path_factory):
         imports.nodes(tmp_path_factory.mktemp("a")) as a,
         imports.nodes(tmp_path_factory.mktemp("b")) as b,
         connect(a.endpoints) as client,
-        client.register("seen", "127.0.0.1", 1, ttl=600),
+        client.register("seen", "127.0.0.1", 1, ttl_s=600),
     ):
         client.put("/old/key", "1")
         yield a.nodes[0], b.nodes[0], client

@@ -39,7 +39,7 @@ def test_subscribers_of_all_nodes_and_the_node_that_is_missing(cluster):
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(connect(each, timeout_s=60)) for each in cluster.endpoints]
         for client, service in zip(clients, ("api", "cron", "web"), strict=True):
-            stack.enter_context(client.register(service, "10.0.0.1", 80, ttl=60))
+            stack.enter_context(client.register(service, "10.0.0.1", 80, ttl_s=60))
             stack.enter_context(client.discover("db"))
         stack.callback(cluster.recover)
         everyone = [(["api"], False), (["cron"], False), (["web"], False)]

@@ -70,8 +70,8 @@ def test_health_after_an_import_and_a_crash(real, node, tmp_path) -> None:
     theirs, ours = Agent(real), Agent(api_of(node))
     with (
         connect(node.endpoints) as client,
-        client.register("new", "127.0.0.1", 2, ttl=600, metadata={"a.b": "c"}) as new,
-        client.register("idle", "127.0.0.1", 3, ttl=600, weight=0),
+        client.register("new", "127.0.0.1", 2, ttl_s=600, metadata={"a.b": "c"}) as new,
+        client.register("idle", "127.0.0.1", 3, ttl_s=600, weight=0),
         theirs.registered("old", 1),
     ):
         command = [sys.executable, "-m", "coordinator", "import-consul", *arguments(real, node)[1:]]

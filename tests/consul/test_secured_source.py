@@ -22,7 +22,7 @@ def test_mistakes_are_named_and_a_restart_is_survived(tmp_path):
     with (
         Source(tmp_path, NAME) as source,
         guarded(tmp_path / "ours", "ours") as (node, tls, ours, token),
-        ours.register("new", "127.0.0.1", 2, ttl=600),
+        ours.register("new", "127.0.0.1", 2, ttl_s=600),
     ):
         ask = partial(source.ask, {"X-Consul-Token": "theirs"})
         raft, gossip = source.spare_ports

@@ -143,7 +143,7 @@ def register_fleet(cluster, client, stack):
                 send("POST", interface, f"/eureka/apps/{service}", {"instance": fields})
             else:
                 stack.enter_context(
-                    client.register(service, address, port, id=id, tags=tags, ttl=60, **metadata)
+                    client.register(service, address, port, id=id, tags=tags, ttl_s=60, **metadata)
                 )
 
 
@@ -152,7 +152,7 @@ def add_callers(cluster, stack):
     for number, (service, used) in enumerate(USES.items()):
         client = stack.enter_context(connect(cluster.endpoints, user="release", password=PASSWORD))
         stack.enter_context(
-            client.register(service, "10.0.1.11", 9000 + number, version="1.0.3", ttl=60)
+            client.register(service, "10.0.1.11", 9000 + number, version="1.0.3", ttl_s=60)
         )
         for name in used:
             stack.enter_context(client.discover(name))
@@ -196,10 +196,10 @@ def fill(cluster, stack):
     ops.set_instance_state("shop", "shop-1", "draining", "new release")
     release.set_instance_state("reports", "reports-1", "critical", "out of memory")
     # The TTLs are longer than the outage that the last picture shows.
-    stack.enter_context(release.lock("nightly-report", ttl=60, owner="reports-1 pid 4711"))
+    stack.enter_context(release.lock("nightly-report", ttl_s=60, owner="reports-1 pid 4711"))
     for host in ("worker-1", "worker-2"):
-        stack.enter_context(ops.semaphore("uploads", 5, ttl=60, owner=f"{host} pid 812"))
-    stack.enter_context(ops.election("scheduler", ttl=60)).campaign("10.0.9.4:7000")
+        stack.enter_context(ops.semaphore("uploads", 5, ttl_s=60, owner=f"{host} pid 812"))
+    stack.enter_context(ops.election("scheduler", ttl_s=60)).campaign("10.0.9.4:7000")
     return users
 
 

@@ -131,10 +131,10 @@ def test_a_limited_user_gets_no_button_that_cannot_work(page, root):
     root.set_quota(user="ann", sessions=10)
     buttons = page.locator("main [data-changes]")
     with (
-        root.register("shop", "10.0.0.7", 80, id="shop-1", ttl=60),
-        root.register("mail", "10.0.0.8", 80, id="mail-1", ttl=60),
-        root.lock("backup", ttl=60) as lock,
-        root.lock("payroll", ttl=60),
+        root.register("shop", "10.0.0.7", 80, id="shop-1", ttl_s=60),
+        root.register("mail", "10.0.0.8", 80, id="mail-1", ttl_s=60),
+        root.lock("backup", ttl_s=60) as lock,
+        root.lock("payroll", ttl_s=60),
     ):
         page.on("response", note)
         open_as(page, "ann", "services/shop")

@@ -18,7 +18,7 @@ def test_behind_nginx_whose_certificate_names_no_user(browser, tmp_path):
         cluster.connect(*cluster.of_root) as root,
         proxy("nginx-shipped", cluster, tmp_path, ports, tls_edits(cluster.authority)),
         visit_with_tls(browser, f"127.0.0.1:{ports[1]}") as page,
-        root.register("shop", "10.0.0.7", 80, id="shop-1", ttl=60),
+        root.register("shop", "10.0.0.7", 80, id="shop-1", ttl_s=60),
     ):
         form, user = page.get_by_role("heading", name="Log in"), page.locator(".user")
         page.goto("/#/services/shop")
@@ -28,7 +28,7 @@ def test_behind_nginx_whose_certificate_names_no_user(browser, tmp_path):
         log_in(page, "ann", PASSWORD)
         page.get_by_text("10.0.0.7:80").wait_for()
         cluster.kill(cluster.leader())
-        with root.register("shop", "10.0.0.8", 80, ttl=60):
+        with root.register("shop", "10.0.0.8", 80, ttl_s=60):
             page.get_by_text("10.0.0.8:80").wait_for()
         page.reload()
         user.get_by_text("ann").wait_for()
@@ -68,7 +68,9 @@ def test_one_cluster_serves_a_certificate_a_password_and_a_token(browser, tmp_pa
 
             def register(name):
                 _, port = programs.serve(name)
-                programs.enter_context(program.register("shop", "127.0.0.1", port, id=name, ttl=60))
+                programs.enter_context(
+                    program.register("shop", "127.0.0.1", port, id=name, ttl_s=60)
+                )
                 page.get_by_text(f"127.0.0.1:{port}").wait_for()
 
             page.goto("/#/services/shop")

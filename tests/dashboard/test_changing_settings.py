@@ -162,7 +162,7 @@ def test_the_review_names_profiles_applications_and_hidden_changes(page, client)
 def test_unsaved_text_mistakes_and_concurrent_changes(page, client):
     key = "/config/till/default.yaml"
     schema = {"properties": {"port": {"type": "integer"}}}
-    with client.session(ttl=60) as session:
+    with client.session(ttl_s=60) as session:
         client.put(key, "host: a\nmode: x\nport: 80\n", session=session)
         client.put(f"/system/schemas{key}", json.dumps(schema))
         page.goto("/#/config/till")

@@ -51,7 +51,7 @@ def test_all_instances_of_a_watched_service_are_killed(page, nodes):
     with ExitStack() as stack:
         for caller, used in {"shop": "payments", "billing": "payments", "web": "shop"}.items():
             client = stack.enter_context(connect(nodes.endpoints[0], timeout_s=60))
-            stack.enter_context(client.register(caller, "10.0.0.8", 80, ttl=120))
+            stack.enter_context(client.register(caller, "10.0.0.8", 80, ttl_s=120))
             stack.enter_context(client.discover(used))
         client.register("retired", "10.0.0.9", 80).open().close()
         client.put("/services/payments/settings", '{"guard": {"window_ms": 10000}}')

@@ -40,7 +40,7 @@ def test_saving_shows_the_changed_lines_first(page, client):
 
 
 def test_saving_keeps_the_session(page, client):
-    with client.session(ttl=600) as session:
+    with client.session(ttl_s=600) as session:
         client.put("/plan/owned", "a", session=session)
         edit(page, "/plan/owned", "b")
         save(page)

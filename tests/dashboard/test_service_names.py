@@ -43,7 +43,7 @@ def fleet(nodes):
     with ExitStack() as stack:
         nodes.wait_accounts()
         client = stack.enter_context(connect(nodes.endpoints[0], timeout_s=60))
-        stack.enter_context(client.register(PYTHON, HOST, 80, id="a", ttl=300))
+        stack.enter_context(client.register(PYTHON, HOST, 80, id="a", ttl_s=300))
         instance = {"address": HOST, "port": 81, "ttl_s": 300}
         send(f"http://{nodes.endpoints[0]}/api/v1/services/{quote(HTTP)}/b", instance)
         service = {"Name": CONSUL, "ID": "c", "Address": HOST, "Port": 82}

@@ -22,7 +22,7 @@ def client(nodes):
 
 def register(client, *arguments, **fields):
     """Returns a registration that does not expire even on a busy machine."""
-    return client.register(*arguments, ttl=120, disconnect_grace=None, **fields)
+    return client.register(*arguments, ttl_s=120, disconnect_grace_s=None, **fields)
 
 
 def test_operator_takes_an_instance_out_of_service(page, client):
@@ -96,7 +96,7 @@ def test_page_of_an_instance_shows_what_happened_before_it_was_opened(page, clie
         tags=["primary"],
         ports={"admin": 8081},
         metadata={"build": LONG[:300], "team": "checkout"},
-        checks={"database": TtlCheck(ttl=600)},
+        checks={"database": TtlCheck(ttl_s=600)},
     ) as orders:
         session = orders.session.id
         orders.report("database", "warning", "<i>slow</i>\n2 of 3 replicas")

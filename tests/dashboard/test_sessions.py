@@ -21,8 +21,8 @@ def client(nodes):
 
 
 def test_ending_the_session_of_a_holder_lets_the_next_one_in(page, client):
-    holder = client.lock("backup", ttl=60, owner="<b>host-1</b>")
-    waiter = client.lock("backup", ttl=60, owner="host-2")
+    holder = client.lock("backup", ttl_s=60, owner="<b>host-1</b>")
+    waiter = client.lock("backup", ttl_s=60, owner="host-2")
 
     def take_turn():
         with waiter:
@@ -92,7 +92,7 @@ def test_locks_of_all_interfaces(page, client, nodes):
     try:
         readers = [zookeeper.ReadLock("/index", f"host-z{number}") for number in range(2)]
         assert all(reader.acquire() for reader in readers)
-        with client.semaphore("uploads", 3, ttl=60, owner="host-n"):
+        with client.semaphore("uploads", 3, ttl_s=60, owner="host-n"):
             page.goto("/#/sessions/locks")
             for name, kind, holder in (
                 ("jobs/mail", "lock (Consul)", "host-c"),

@@ -37,7 +37,7 @@ def programs(nodes, root):
         for number, (service, used) in enumerate(USES.items()):
             client = connect(nodes.endpoints[number % 2], user="root", password="top", timeout_s=60)
             stack.enter_context(client)
-            stack.enter_context(client.register(service, f"10.0.0.{number + 1}", 80, ttl=60))
+            stack.enter_context(client.register(service, f"10.0.0.{number + 1}", 80, ttl_s=60))
             for name in used:
                 stack.enter_context(client.discover(name))
         ann = stack.enter_context(

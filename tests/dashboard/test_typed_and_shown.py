@@ -71,11 +71,11 @@ def tables(client):
     client.add_role("buyers")
     client.grant_role("ann", "buyers")
     client.grant_permission("buyers", "read", "/shop/", prefix=True)
-    fields = {"zone": "eu-1a", "version": "2.4.1", "weight": 37, "tags": ["pci"], "ttl": 600}
+    fields = {"zone": "eu-1a", "version": "2.4.1", "weight": 37, "tags": ["pci"], "ttl_s": 600}
     with (
         client.register("cart", "10.0.2.15", 8122, id="c1", metadata={"team": "pay"}, **fields),
         client.register("cart", "fd00::8", 8122, id="c2", **fields),
-        client.session(ttl=600) as session,
+        client.session(ttl_s=600) as session,
     ):
         client.put("/locks/stock/write-1", "worker-7", session=session)
         client.set_instance_state("cart", "c2", "critical", "disk full")

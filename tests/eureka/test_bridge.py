@@ -78,7 +78,7 @@ def test_statuses_and_the_end_of_bridges(theirs, ours, shared_cluster, arguments
     arguments += ["--ttl", "9"]
     with (
         connect(shared_cluster.endpoints) as client,
-        client.register("new", "127.0.0.1", 2, ttl=600, metadata={"a b": "c"}) as new,
+        client.register("new", "127.0.0.1", 2, ttl_s=600, metadata={"a b": "c"}) as new,
         theirs.registered("old", 1),
     ):
         with bridging(tmp_path / "killed", *arguments) as killed:

@@ -76,7 +76,7 @@ def test_targets_follow_the_catalog(tmp_path: Path) -> None:
 
     def progress() -> None:
         team = next(teams)
-        with root.register("stock", "127.0.0.1", port, metadata={"team": team}, ttl=60):
+        with root.register("stock", "127.0.0.1", port, metadata={"team": team}, ttl_s=60):
             wait_until(lambda: scrapes(orders="a", stock=team), START_S, lambda: str(seen), 0.5)
 
     with (
@@ -84,7 +84,7 @@ def test_targets_follow_the_catalog(tmp_path: Path) -> None:
         cluster.connect() as root,
         cluster.balancer() as address,
         recipes.one_address(cluster, "consul") as consul,
-        root.register("hidden", "127.0.0.1", port, ttl=60),
+        root.register("hidden", "127.0.0.1", port, ttl_s=60),
     ):
         (grant,) = manual.spans(manual.section(*RECIPES["http"]), "--")
         folder = cluster.add_user("prometheus", f"{grant} orders", f"{grant} stock")

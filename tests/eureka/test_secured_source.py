@@ -21,7 +21,7 @@ def test_a_bridge_names_mistakes_and_survives_a_restart(tmp_path):
     with (
         Source(tmp_path, "eureka", "127.0.0.1") as source,
         guarded(tmp_path / "ours", "ours") as (node, tls, ours, _),
-        ours.register("new", "127.0.0.1", 2, ttl=600),
+        ours.register("new", "127.0.0.1", 2, ttl_s=600),
     ):
         ask = partial(source.ask, {"Authorization": LOGIN})
         listed = partial(ask, "GET", "/eureka/apps")

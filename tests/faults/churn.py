@@ -73,7 +73,7 @@ def library(at: Target, name: str) -> None:
     with at.client() as client:
         with (
             client.watch(f"/{name}/", prefix=True) as watch,
-            client.lock(name, ttl=WAIT_S) as lock,
+            client.lock(name, ttl_s=WAIT_S) as lock,
         ):
             lock.guarded_put(f"/{name}/key", name)
             watch.next(timeout_s=WAIT_S)
@@ -83,7 +83,7 @@ def library(at: Target, name: str) -> None:
             client.publish(name, name)
             messages.next(timeout_s=WAIT_S)
         with (
-            client.register(name, address="127.0.0.1", port=80, ttl=WAIT_S, drain_s=0),
+            client.register(name, address="127.0.0.1", port=80, ttl_s=WAIT_S, drain_s=0),
             client.discover(name),
         ):
             _dns(at, name)

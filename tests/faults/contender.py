@@ -88,7 +88,7 @@ async def ousted(client: aio.Client, lock: aio.Lock, who: str) -> None:
 async def contend(client: aio.Client, who: str, turn: Turn) -> None:
     """Acquires the lock once, and starts again after each loss."""
     while True:
-        lock = client.lock(LOCK, ttl=TTL_S, disconnect_grace=GRACE_S, owner=who)
+        lock = client.lock(LOCK, ttl_s=TTL_S, disconnect_grace_s=GRACE_S, owner=who)
         try:
             await lock.acquire()
             await turn(client, lock, who)

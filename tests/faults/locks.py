@@ -317,7 +317,7 @@ async def run(folder: Path, plan: Plan) -> tuple[dict[str, object], list[str]]:
                 asyncio.create_task(history.follow_turns(turns)),
                 asyncio.create_task(contest.print_progress()),
             ]
-            first = client.lock(LOCK, ttl=30)
+            first = client.lock(LOCK, ttl_s=30)
             await first.acquire()
             try:
                 began_s = time.monotonic()

@@ -83,7 +83,7 @@ class KeptSession:
         self.key = f"/sessions/{number}"
         turn = number % len(endpoints)
         self._client = aio.connect([*endpoints[turn:], *endpoints[:turn]], shuffle=False)
-        self._session = self._client.session(ttl=SESSION_TTL_S)
+        self._session = self._client.session(ttl_s=SESSION_TTL_S)
 
     async def open(self) -> None:
         await self._session.open()

@@ -69,7 +69,7 @@ async def test_an_upgrade_and_the_way_back(
         await fill(fleet)
         fleet.options = {number: ["--hold-format"] for number in fleet.numbers}
 
-        async with client.session(ttl=600) as session:
+        async with client.session(ttl_s=600) as session:
             await client.put("/owned", "", session=session)
             await switch(fleet, 1, None)
             await wait_for_status(fleet, [BUILD, version, version], held)

@@ -77,7 +77,7 @@ async def test_clients_prefer_learners_and_outlive_them(tmp_path: Path, monkeypa
             watches.append(await enter(client.watch("/k")))
             seen.append([])
             if number:  # The first client only watches.
-                sessions.append(await enter(client.session(TTL_S, disconnect_grace=GRACE_S)))
+                sessions.append(await enter(client.session(TTL_S, disconnect_grace_s=GRACE_S)))
 
         async def read(watch, revisions: list[int]) -> None:
             async for batch in watch:

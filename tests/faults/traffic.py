@@ -71,8 +71,8 @@ class Traffic:
         """Registers an instance of a service and a key of a session, which must both exist at all times."""
         client, service, key = self.client, f"service-{self.name}", f"/sessions/{self.name}"
         async with (
-            client.register(service, "127.0.0.1", 80, ttl=5),
-            client.session(ttl=5) as session,
+            client.register(service, "127.0.0.1", 80, ttl_s=5),
+            client.session(ttl_s=5) as session,
         ):
             await client.put(key, "", session=session)
             while not self.stop.is_set():
@@ -109,7 +109,7 @@ class Traffic:
                 self.failures.append(f"the view reported {seen} instead of {wanted}")
 
         async with (
-            client.register(service, "127.0.0.1", 80, id="resident", ttl=5),
+            client.register(service, "127.0.0.1", 80, id="resident", ttl_s=5),
             client.discover(service) as view,
         ):
             changes = view.changes()

@@ -152,7 +152,7 @@ class Native(Row):
     @asynccontextmanager
     async def lock(self, node: Node) -> AsyncIterator[Holds]:
         async with aio.connect(node.client, timeout_s=3) as client:
-            lock = client.lock("native", ttl=self.scene.ttl_s)
+            lock = client.lock("native", ttl_s=self.scene.ttl_s)
             await lock.acquire()
             yield lambda: lock.held
 

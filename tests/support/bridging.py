@@ -81,7 +81,7 @@ class Library:
         self.client = client
 
     def registered(self, name: str, port: int):
-        return self.client.register(name, "127.0.0.1", port, ttl=600)
+        return self.client.register(name, "127.0.0.1", port, ttl_s=600)
 
     def ports(self, name: str) -> list[int]:
         return [each.port for each in self.client.instances(name) if each.healthy]

@@ -11,9 +11,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
-from coordinator_client._model.durations import FORMER, with_unit_names
 from coordinator_client._services.instances import CheckResult
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
@@ -27,7 +26,6 @@ TIMEOUT_S_MAX = rules.TIMEOUT_MS_MAX / 1000
 DEREGISTER_S_MAX = 30 * INTERVAL_S_MAX
 
 
-@with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class Check:
     """The base class of all health checks. Creating a check raises InvalidArgument if a field is invalid.
@@ -36,16 +34,15 @@ class Check:
     """
 
     KIND: ClassVar[str] = ""
-    DURATIONS: ClassVar[tuple[str, ...]] = ("deregister_critical_after",)
 
-    deregister_critical_after: float | None = None
+    deregister_critical_after_s: float | None = None
     """Seconds that the check may stay critical before the instance is removed. With None, it may stay so forever."""
-    if TYPE_CHECKING:
-        deregister_critical_after_s: float | None = None
 
     def __post_init__(self) -> None:
-        if self.deregister_critical_after is not None:
-            _seconds(self.deregister_critical_after, "deregister_critical_after", DEREGISTER_S_MAX)
+        if self.deregister_critical_after_s is not None:
+            _seconds(
+                self.deregister_critical_after_s, "deregister_critical_after_s", DEREGISTER_S_MAX
+            )
 
     def to_json(self) -> dict[str, Any]:
         """Returns the check as JSON for a definition, without fields that have their default value."""
@@ -57,14 +54,14 @@ class Check:
                 default = item.default_factory()
             if value == default and item.name not in _ALWAYS:
                 continue
-            if item.name in self.DURATIONS:
-                fields[f"{item.name}_ms"] = round(value * 1000)
+            if item.name.endswith("_s"):
+                fields[f"{item.name.removesuffix('_s')}_ms"] = round(value * 1000)
             else:
                 fields[item.name] = dict(value) if isinstance(value, Mapping) else value
         return fields
 
 
-_ALWAYS = frozenset({"interval", "timeout", "url"})
+_ALWAYS = frozenset({"interval_s", "timeout_s", "url"})
 """The fields that `to_json` writes even if they have their default value, to make definitions easier to read."""
 
 
@@ -72,11 +69,9 @@ _ALWAYS = frozenset({"interval", "timeout", "url"})
 class _ActiveCheck(Check):
     """A check that the cluster runs."""
 
-    DURATIONS = (*Check.DURATIONS, "interval", "timeout")
-
-    interval: float = 10.0
+    interval_s: float = 10.0
     """The number of seconds from one run of the check to the next."""
-    timeout: float = 2.0
+    timeout_s: float = 2.0
     """How long a run of the check may take before it fails. The maximum is one minute."""
     failures_before_critical: int = 2
     """The number of failed runs in a row that make the check critical."""
@@ -84,14 +79,11 @@ class _ActiveCheck(Check):
     """The number of successful runs in a row that make the check passing."""
     initial: str = "starting"
     """The check's status before its first run. With `starting`, the instance is unhealthy until a run succeeds."""
-    if TYPE_CHECKING:
-        interval_s: float = 10.0
-        timeout_s: float = 2.0
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        _seconds(self.interval, "interval", INTERVAL_S_MAX, INTERVAL_S_MIN)
-        _seconds(self.timeout, "timeout", TIMEOUT_S_MAX)
+        _seconds(self.interval_s, "interval_s", INTERVAL_S_MAX, INTERVAL_S_MIN)
+        _seconds(self.timeout_s, "timeout_s", TIMEOUT_S_MAX)
         fields: dict[str, object] = {"kind": self.KIND}
         for item in dataclasses.fields(self):
             value = getattr(self, item.name)
@@ -110,7 +102,6 @@ class _ActiveCheck(Check):
             raise InvalidArgument(str(error)) from None
 
 
-@with_unit_names
 @dataclass(frozen=True)
 class HttpCheck(_ActiveCheck):
     """Passes if an HTTP request returns the expected status and body. Redirects are not followed."""
@@ -137,7 +128,6 @@ class HttpCheck(_ActiveCheck):
     """
 
 
-@with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class TcpCheck(_ActiveCheck):
     """Passes if a TCP connection can be opened."""
@@ -150,7 +140,6 @@ class TcpCheck(_ActiveCheck):
     """The port to connect to; None means the instance's port."""
 
 
-@with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class GrpcCheck(_ActiveCheck):
     """Passes if the gRPC health service (`grpc.health.v1.Health`) returns SERVING."""
@@ -167,24 +156,18 @@ class GrpcCheck(_ActiveCheck):
     """Whether to use TLS. For a private CA, set `GRPC_DEFAULT_SSL_ROOTS_FILE_PATH` on the nodes."""
 
 
-@with_unit_names
 @dataclass(frozen=True)
 class TtlCheck(Check):
     """Passes as long as the program reports success at least every `ttl_s` seconds; see `Registration.report`."""
 
     KIND = "ttl"
-    DURATIONS = (*Check.DURATIONS, "ttl")
 
-    if TYPE_CHECKING:
-        ttl: float = FORMER
-        ttl_s: float = field(default=FORMER, kw_only=True)
-    else:
-        ttl: float
-        """How many seconds a result from `Registration.report` stays valid."""
+    ttl_s: float
+    """How many seconds a result from `Registration.report` stays valid."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        _seconds(self.ttl, "ttl", INTERVAL_S_MAX, 0.5)
+        _seconds(self.ttl_s, "ttl_s", INTERVAL_S_MAX, 0.5)
 
 
 def _seconds(value: float, name: str, most: float, least: float = 0.001) -> None:

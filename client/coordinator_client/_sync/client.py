@@ -17,7 +17,6 @@ from coordinator_client import errors
 from coordinator_client._model import calls, reminders
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
-from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks, signals
@@ -91,8 +90,7 @@ class Client(
     Every call may raise Unavailable and InvalidArgument. Every read may also raise DeadlineExceeded, and every write
     may raise OutcomeUnknown.
 
-    All durations are seconds, in arguments whose names end with `_s`. The names ttl, disconnect_grace and drain, and
-    the times of health checks, are also accepted without that suffix. A `timeout_s` must be above 0 and at most 1e8.
+    All durations are seconds, in arguments whose names end with `_s`. A `timeout_s` must be above 0 and at most 1e8.
     Methods that wait for something, such as a lock, also accept 0, and then try once.
 
     Sessions, watches, views, flags, caches, configurations and registrations are opened by a `with` block or by `open`.
@@ -218,17 +216,14 @@ class Client(
 
     # --- sessions -------------------------------------------------------------------------------
 
-    @with_former_names
     def session(
         self,
-        ttl: float = FORMER,
-        *,
         ttl_s: float = 10.0,
+        *,
         id: int | None = None,
         disconnect_grace_s: float | None = None,
         metadata: Mapping[str, str] | None = None,
         on_lost: Callable[[Session], object] | None = None,
-        disconnect_grace: float | None = FORMER,
     ) -> Session:
         """Returns a session. Use it in a `with` block, which opens the session, keeps it alive and closes it.
 
@@ -276,7 +271,6 @@ class Client(
 
     # --- services -------------------------------------------------------------------------------
 
-    @with_former_names
     def register(
         self,
         service: str,
@@ -297,9 +291,6 @@ class Client(
         drain_s: float = 0.0,
         checks: Mapping[str, api.Check] | None = None,
         wait_s: float | None = None,
-        ttl: float = FORMER,
-        disconnect_grace: float | None = FORMER,
-        drain: float = FORMER,
     ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
@@ -670,10 +661,7 @@ class Client(
         """Returns a barrier, at which programs wait until it is opened."""
         return api.Barrier(self, name)
 
-    @with_former_names
-    def double_barrier(
-        self, name: str, count: int, *, ttl_s: float = 10.0, ttl: float = FORMER
-    ) -> api.DoubleBarrier:
+    def double_barrier(self, name: str, count: int, *, ttl_s: float = 10.0) -> api.DoubleBarrier:
         """Returns one participant's handle for a barrier that `count` programs enter together and leave together.
 
         `ttl_s` is how many seconds a participant is still counted as present after its program has died.

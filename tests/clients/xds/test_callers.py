@@ -57,7 +57,7 @@ def file(node) -> dict:
 def test_a_rolling_deployment_with_draining_fails_no_call(programs, file):
     def deploy(name):
         server, port = programs.serve(name)
-        registration = programs.client.register(programs.service, "127.0.0.1", port, ttl=WAIT_S)
+        registration = programs.client.register(programs.service, "127.0.0.1", port, ttl_s=WAIT_S)
         return server, programs.enter_context(registration)
 
     running = {name: deploy(name) for name in ("old1", "old2", "old3")}

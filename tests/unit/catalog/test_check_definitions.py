@@ -131,11 +131,11 @@ PORTS = st.none() | st.integers(1, 65_535)
 
 def client_checks() -> st.SearchStrategy[ClientCheck]:
     paced = {
-        "interval": TIMES,
-        "timeout": st.floats(0.001, 1, allow_nan=False),
+        "interval_s": TIMES,
+        "timeout_s": st.floats(0.001, 1, allow_nan=False),
         "failures_before_critical": st.integers(1, 100),
         "initial": st.sampled_from(["starting", "critical"]),
-        "deregister_critical_after": st.none() | TIMES,
+        "deregister_critical_after_s": st.none() | TIMES,
     }
     urls = st.sampled_from(["/", "/a?b=c", "http://h", "https://[::1]:8443/x%20y", "http://h:1/?"])
     names = st.text(alphabet="ab-", min_size=1, max_size=3)
@@ -161,5 +161,5 @@ def client_checks() -> st.SearchStrategy[ClientCheck]:
 @given(client_checks())
 def test_checks_of_the_client_library_are_valid(check: ClientCheck) -> None:
     found = parse(check.to_json())
-    after = check.deregister_critical_after
+    after = check.deregister_critical_after_s
     assert found.deregister_s == (None if after is None else round(after * 1000) / 1000)

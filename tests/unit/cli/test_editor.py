@@ -35,7 +35,7 @@ def kept(done, folder):
     ("before", "after"), [(b"old", b"new"), (b"old\n", b"new\n"), (b"\xffold\r\n", b"\xffnew\r\n")]
 )
 def test_the_value_is_written_back_with_session_and_flags(live, folder, before, after):
-    with live.client.session(ttl=60) as session:
+    with live.client.session(ttl_s=60) as session:
         live.propose(Write(DetailedPut(b"/a/app.json", before, session.id, flags=42)))
         done = edit(live, 'text=$(LC_ALL=C sed s/old/new/ "$1"); printf "%s\\n" "$text" >"$1"')
         kv = live.node.state.get(b"/a/app.json")

@@ -134,12 +134,12 @@ def test_the_column_of_checks_appears_only_if_there_are_checks(coordctl: Coordct
 
 
 def test_options_define_checks() -> None:
-    pace = {"interval": 5.0, "timeout": 1.0, "deregister_critical_after": 60.0}
+    pace = {"interval_s": 5.0, "timeout_s": 1.0, "deregister_critical_after_s": 60.0}
     assert checks_of(None, False, None, pace) == {}
     assert checks_of("/health", True, "", pace) == {
-        "http": HttpCheck("/health", interval=5, timeout=1, deregister_critical_after=60),
-        "tcp": TcpCheck(interval=5, timeout=1, deregister_critical_after=60),
-        "grpc": GrpcCheck(service="", interval=5, timeout=1, deregister_critical_after=60),
+        "http": HttpCheck("/health", interval_s=5, timeout_s=1, deregister_critical_after_s=60),
+        "tcp": TcpCheck(interval_s=5, timeout_s=1, deregister_critical_after_s=60),
+        "grpc": GrpcCheck(service="", interval_s=5, timeout_s=1, deregister_critical_after_s=60),
     }
 
 
@@ -150,6 +150,7 @@ def test_invalid_checks_are_refused_with_the_field(coordctl: Coordctl) -> None:
         (("--check-tcp", "--check-interval", "0"), "interval"),
         (("--check-tcp", "--check-timeout", "nan"), "timeout"),
         (("--check-tcp", "--deregister-after", "-1"), "deregister_critical_after"),
+        (("--ttl", "-1"), "--ttl is -1"),
         (("--deregister-after", "60"), "--deregister-after needs a check"),
         (("--register-first",), "--register-first needs a COMMAND"),
     ):
@@ -166,6 +167,7 @@ def test_a_command_starts_while_the_cluster_is_unreachable(
         ((), 7, "runs\n", "can't register web/"),
         (("--register-first",), 4, "", "Connection refused"),
         (("--id", ".."), 2, "", "instance id '..'"),
+        (("--grace", "nan"), 2, "", "--grace is nan"),
         (("--drain", "nan"), 2, "", "drain is nan"),
     ):
         command = (*place, *options, "--", "sh", "-c", "echo runs; exit 7")

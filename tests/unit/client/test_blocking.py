@@ -138,7 +138,7 @@ def test_a_lost_session_is_reported_once(blocking: Client) -> None:
 def test_services(blocking: Client) -> None:
     with (
         blocking.discover("pay") as view,
-        blocking.register("pay", "127.0.0.1", 80, ttl=TTL_S) as mine,
+        blocking.register("pay", "127.0.0.1", 80, ttl_s=TTL_S) as mine,
     ):
         assert view.wait_for(1, WAIT_S) == (mine.instance,)
         changes = iter(view)

@@ -114,8 +114,3 @@ def test_the_blocking_client_has_no_event_loop() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
     assert done.stdout.split() == ["unavailable"] * 3, done.stderr
-
-
-def test_help_explains_the_former_names_of_durations() -> None:
-    ttl = inspect.signature(coordinator_client.Client.register).parameters["ttl"]
-    assert str(ttl).endswith("= <alias of the argument with _s>")

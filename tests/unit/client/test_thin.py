@@ -31,7 +31,7 @@ WHOLE_FOLDERS = {"_async.admin", "_async.core", "_process", "_transport"}
 FOR_KEYS = {
     "": "_blocking _names _version aio errors",
     "_async.": "client recipes recipes.coordination settings settings.configuration",
-    "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
+    "_model.": "calls compares keepalive_schedule operations reminders values watch_cursor",
     "coordinator_common.": "addresses dialing grpc_options key_ttl lazy logs mixed_clusters names pickling "
     "prefixes printing refusals session_marks sizes statuses tls_settings unreached validation",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "

@@ -255,8 +255,8 @@ async def test_a_node_runs_health_checks(tmp_path: Path) -> None:
         async with aio.connect(settings.client_address) as client:
             port = int(settings.client_address.rpartition(":")[2])
             checks = {
-                "tcp": aio.TcpCheck(interval=0.1),
-                "grpc": aio.GrpcCheck(interval=0.1, timeout=5),
+                "tcp": aio.TcpCheck(interval_s=0.1),
+                "grpc": aio.GrpcCheck(interval_s=0.1, timeout_s=5),
             }
             async with (
                 client.register("coordinator", "127.0.0.1", port, checks=checks),
@@ -344,7 +344,7 @@ async def test_above_the_quota_only_writes_that_free_space_are_accepted(
                 await client.put("/b", "")
             assert caught.value.reason == "SPACE_QUOTA"
             with pytest.raises(LimitExceeded):
-                async with client.session(ttl=5, metadata={"about": "x" * 100}):
+                async with client.session(ttl_s=5, metadata={"about": "x" * 100}):
                     pass
             status = await client.status(settings.client_address)
             assert [alarm.kind for alarm in status.alarms] == [kind]

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 import coordinator_client as api
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
-from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import Owner, Put
 from coordinator_client._sync.core import callbacks
 from coordinator_client._sync.core.keys import KeySpace
@@ -35,7 +34,6 @@ class Coordination(KeySpace):
     InvalidArgument.
     """
 
-    @with_former_names
     def lock(
         self,
         name: str,
@@ -46,8 +44,6 @@ class Coordination(KeySpace):
         disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Lock], object] | None = None,
         timeout_s: float | None = None,
-        ttl: float = FORMER,
-        disconnect_grace: float | None = FORMER,
     ) -> api.Lock:
         """Returns a fair (first come, first served) exclusive lock: a context manager with `acquire` and `release`.
 
@@ -69,7 +65,6 @@ class Coordination(KeySpace):
         )
         return api.Lock(queue, reentrant, on_lost)
 
-    @with_former_names
     def rwlock(
         self,
         name: str,
@@ -79,8 +74,6 @@ class Coordination(KeySpace):
         disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Lock], object] | None = None,
         timeout_s: float | None = None,
-        ttl: float = FORMER,
-        disconnect_grace: float | None = FORMER,
     ) -> api.RWLock:
         """Returns a fair read-write lock, held either by many readers (`reader()`) or by one writer (`writer()`)."""
         callbacks.check(on_lost=on_lost)
@@ -100,7 +93,6 @@ class Coordination(KeySpace):
             lambda: api.Lock(reading, False, on_lost), lambda: api.Lock(writing, False, on_lost)
         )
 
-    @with_former_names
     def semaphore(
         self,
         name: str,
@@ -111,8 +103,6 @@ class Coordination(KeySpace):
         disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Semaphore], object] | None = None,
         timeout_s: float | None = None,
-        ttl: float = FORMER,
-        disconnect_grace: float | None = FORMER,
     ) -> api.Semaphore:
         """Returns a semaphore that at most `permits` holders can acquire at once.
 
@@ -126,7 +116,6 @@ class Coordination(KeySpace):
         )
         return api.Semaphore(queue, on_lost)
 
-    @with_former_names
     def election(
         self,
         name: str,
@@ -134,8 +123,6 @@ class Coordination(KeySpace):
         ttl_s: float = 10.0,
         disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Election], object] | None = None,
-        ttl: float = FORMER,
-        disconnect_grace: float | None = FORMER,
     ) -> api.Election:
         """Returns an election: `run` makes this program a candidate, `leader` and `observe` show who leads."""
         rule = lock_rules.Exclusive("candidate")

@@ -121,12 +121,12 @@ HTTP = HttpCheck(
     status="200,404",
     body_contains="fine",
     tls_verify=False,
-    interval=5.0,
-    timeout=1.0,
+    interval_s=5.0,
+    timeout_s=1.0,
     failures_before_critical=3,
     successes_before_passing=4,
     initial="passing",
-    deregister_critical_after=60.0,
+    deregister_critical_after_s=60.0,
 )
 KINDS = ("http", "tcp", "grpc", "ttl")
 
@@ -141,7 +141,7 @@ def judge(**fields: Any) -> None:
         HTTP,
         TcpCheck(host="10.0.0.9", port=81),
         GrpcCheck(service="a.B", host="h", port=82, tls=True),
-        TtlCheck(1.5, deregister_critical_after=9.0),
+        TtlCheck(1.5, deregister_critical_after_s=9.0),
     ],
     ids=KINDS,
 )

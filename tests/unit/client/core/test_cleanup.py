@@ -146,7 +146,7 @@ async def test_a_task_that_was_started_in_the_background_cleans_up_too():
 @pytest.mark.ci
 async def test_a_lock_is_renewed_after_all_tasks_were_cancelled(client: aio.Client, monkeypatch):
     monkeypatch.setattr("coordinator_client._transport.io_async.RESTART_PAUSE_S", 0)
-    async with client.lock("job", ttl=1) as lock:
+    async with client.lock("job", ttl_s=1) as lock:
         # The nodes run in the same event loop.
         await cancel_all({t for t in asyncio.all_tasks() if "keep-alive" not in t.get_name()})
         ends_s = lock.session._life.ends_s

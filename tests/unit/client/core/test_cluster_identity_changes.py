@@ -337,7 +337,7 @@ def test_the_blocking_client_follows_too(
 async def test_states_and_reports_of_a_program_survive_a_restored_backup(
     stage: Stage, client: aio.Client
 ) -> None:
-    checks = {"queue": aio.TtlCheck(ttl=60)}
+    checks = {"queue": aio.TtlCheck(ttl_s=60)}
     async with (
         client.register("pay", "10.0.0.1", 80, id="a", checks=checks) as own,
         client.register("pay", "10.0.0.2", 80, id="b") as other,

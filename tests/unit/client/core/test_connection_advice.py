@@ -124,7 +124,7 @@ async def test_in_a_reconnect_storm_watches_return_after_the_keep_alives(
     monkeypatch.setattr(SessionService, "_renew", renew_later)
     async with (
         aio.connect(stage.endpoints[1:], shuffle=False, timeout_s=10 * WAIT_S) as client,
-        client.session(WAIT_S, disconnect_grace=10) as session,
+        client.session(WAIT_S, disconnect_grace_s=10) as session,
         client.discover("web") as view,
     ):
         await stage.stop_front(stage.endpoints[1])
@@ -268,7 +268,7 @@ async def test_only_a_busy_client_has_a_connection_to_the_leader(stage: Stage, m
     stage.bus.addresses[1] = leader
     async with (
         aio.connect([own, leader], shuffle=False, transport="http2") as client,
-        client.register("web", "127.0.0.1", 80, ttl=1.5),
+        client.register("web", "127.0.0.1", 80, ttl_s=1.5),
     ):
         assert connected(client) == {own}
         for _ in range(asyncio_connection.DIRECT_CALLS + 1):
@@ -309,7 +309,7 @@ async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, m
     first = stage.endpoints[2]
     async with (
         aio.connect(stage.addresses, transport="http2") as client,
-        client.register("web", "127.0.0.1", 80, ttl=2) as mine,
+        client.register("web", "127.0.0.1", 80, ttl_s=2) as mine,
         client.discover("web") as view,
     ):
         session = mine.session
@@ -410,7 +410,7 @@ async def test_keep_alives_save_the_probes_of_watches(stage: Stage) -> None:
 async def test_a_view_needs_pings_and_a_registration_does_not(stage: Stage) -> None:
     async with (
         aio.connect(stage.endpoints[0], timeout_s=WAIT_S) as client,
-        client.register("web", "127.0.0.1", 80, ttl=600) as mine,
+        client.register("web", "127.0.0.1", 80, ttl_s=600) as mine,
     ):
         keep_alive = mine.session._keep_alive
         await until(lambda: keep_alive._confirmed and mine._watch and mine._watch.served, WAIT_S)

@@ -121,7 +121,7 @@ async def test_a_password_changed_elsewhere_ends_a_clients_work(
 async def test_a_stream_that_the_cluster_ends_is_no_crash(
     guarded: Stage, root: aio.Client, ann: aio.Client
 ) -> None:
-    async with ann.session(1, disconnect_grace=0) as session, root.watch("/a/1") as watch:
+    async with ann.session(1, disconnect_grace_s=0) as session, root.watch("/a/1") as watch:
         await session.put("/a/1")
         await watch.next(WAIT_S)
         await root.change_password("ann", "other")

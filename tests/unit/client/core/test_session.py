@@ -166,7 +166,7 @@ async def test_closing_returns_whether_the_session_still_existed(client: aio.Cli
 
 
 async def test_a_disconnect_grace_can_be_requested(client: aio.Client) -> None:
-    async with client.session(30, disconnect_grace=0.2) as session:
+    async with client.session(30, disconnect_grace_s=0.2) as session:
         assert (await client.get_session(session.id)).disconnect_grace_s == 0.2
 
 

@@ -73,17 +73,17 @@ def both_forms(name, make, use=None, prepare=None, begin="open", end="close"):
 both_forms("session", lambda g: g.client.session(TTL_S), lambda g, session: session.put(g.name))
 
 LOCKS = {
-    "lock": lambda g: g.client.lock(g.name, ttl=TTL_S),
-    "reader": lambda g: g.client.rwlock(g.name, ttl=TTL_S).reader(),
-    "writer": lambda g: g.client.rwlock(g.name, ttl=TTL_S, disconnect_grace=TTL_S).writer(),
-    "semaphore": lambda g: g.client.semaphore(g.name, 2, ttl=TTL_S),
+    "lock": lambda g: g.client.lock(g.name, ttl_s=TTL_S),
+    "reader": lambda g: g.client.rwlock(g.name, ttl_s=TTL_S).reader(),
+    "writer": lambda g: g.client.rwlock(g.name, ttl_s=TTL_S, disconnect_grace_s=TTL_S).writer(),
+    "semaphore": lambda g: g.client.semaphore(g.name, 2, ttl_s=TTL_S),
 }
 for kind, make_lock in LOCKS.items():
     both_forms(kind, make_lock, begin="acquire", end="release")
 
 
 async def hold_lock(other, name):
-    lock = other.lock(name, ttl=TTL_S)
+    lock = other.lock(name, ttl_s=TTL_S)
     await lock.acquire()
     return lock.release
 
@@ -94,7 +94,7 @@ ROWS["contended_lock"] = Row(ROWS["lock"].program, hold_lock)
 @row(hold_lock)
 async def busy_lock(g):
     with contextlib.suppress(DeadlineExceeded):
-        await g.client.lock(g.name, ttl=TTL_S).acquire(0)
+        await g.client.lock(g.name, ttl_s=TTL_S).acquire(0)
 
 
 @row(hold_lock)
@@ -117,13 +117,13 @@ async def tried_semaphore(g):
 
 @row()
 async def reentrant_lock(g):
-    lock = g.client.lock(g.name, ttl=TTL_S, reentrant=True)
+    lock = g.client.lock(g.name, ttl_s=TTL_S, reentrant=True)
     async with lock, lock:
         await lock.guarded_put("/key")
 
 
 def election(g):
-    return g.client.election(g.name, ttl=TTL_S)
+    return g.client.election(g.name, ttl_s=TTL_S)
 
 
 both_forms("election", election, lambda g, it: it.campaign(), begin=None, end="resign")
@@ -149,7 +149,7 @@ async def barrier(g):
 
 both_forms(
     "double_barrier",
-    lambda g: g.client.double_barrier(g.name, 1, ttl=TTL_S),
+    lambda g: g.client.double_barrier(g.name, 1, ttl_s=TTL_S),
     begin="enter",
     end="leave",
 )
@@ -158,7 +158,7 @@ both_forms(
 @row()
 async def lonely_double_barrier(g):
     with contextlib.suppress(DeadlineExceeded):
-        await g.client.double_barrier(g.name, 2, ttl=TTL_S).enter(0.01)
+        await g.client.double_barrier(g.name, 2, ttl_s=TTL_S).enter(0.01)
 
 
 async def fill_queues(other, name):
@@ -192,7 +192,9 @@ async def claim_explicit(g):
 
 
 def register(g, **options):
-    return g.client.register(g.name, "127.0.0.1", 80, ttl=TTL_S, disconnect_grace=TTL_S, **options)
+    return g.client.register(
+        g.name, "127.0.0.1", 80, ttl_s=TTL_S, disconnect_grace_s=TTL_S, **options
+    )
 
 
 both_forms("registration", register)
@@ -201,7 +203,7 @@ both_forms("patient_registration", lambda g: register(g, wait_s=0.05))
 
 @row()
 async def registration_with_check_and_drain(g):
-    async with register(g, drain=0.001, checks={"alive": TtlCheck(ttl=TTL_S)}) as registration:
+    async with register(g, drain_s=0.001, checks={"alive": TtlCheck(ttl_s=TTL_S)}) as registration:
         await registration.report("alive")
         await registration.report("alive")
 
@@ -264,7 +266,7 @@ both_forms("client", lambda g: g.connect(), lambda g, client: client.put("/key")
 
 @row()
 async def client_with_lock(g):
-    async with g.connect() as client, client.lock(g.name, ttl=TTL_S):
+    async with g.connect() as client, client.lock(g.name, ttl_s=TTL_S):
         await client.get("/key")
 
 

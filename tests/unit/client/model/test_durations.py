@@ -1,4 +1,4 @@
-"""Every duration in the public API has a name that ends with `_s`, and the former names still work."""
+"""Every duration in the public API has a name that ends with `_s`."""
 
 import dataclasses
 import inspect
@@ -9,11 +9,14 @@ import coordinator_client
 from coordinator_client import aio, errors, testing
 from tests.support.ports import NOWHERE
 
-NO_DURATIONS = {"clock", "metadata", "rate", "share_max", "pause_s_max"}
+NO_DURATIONS = {"clock", "metadata", "rate", "sessions_for", "share_max", "pause_s_max"}
 """Parameters that mention `float` and are no durations, or have their unit elsewhere than at the end."""
 REQUIRED = {
     "double_barrier": ("a", 2),
+    "election": ("a",),
+    "lock": ("a",),
     "register": ("a", "127.0.0.1", 80),
+    "rwlock": ("a",),
     "semaphore": ("a", 2),
     "session": (),
 }
@@ -30,84 +33,56 @@ def public_calls(module):
                     yield thing, method
 
 
-def former_names(module):
+def durations(module):
     return [
-        pytest.param(
-            module,
-            owner,
-            function,
-            name,
-            id=f"{module.__name__}.{owner}.{function.__name__}.{name}".replace(
-                str(owner), getattr(owner, "__name__", "")
-            ),
-        )
+        (owner, function, name)
         for owner, function in public_calls(module)
         for name, parameter in inspect.signature(function).parameters.items()
-        if "float" in str(parameter.annotation)
-        and not name.endswith("_s")
-        and name not in NO_DURATIONS
+        if "float" in str(parameter.annotation) and name not in NO_DURATIONS
     ]
 
 
-@pytest.mark.parametrize(
-    ("module", "owner", "function", "name"),
-    [row for module in (coordinator_client, aio, testing) for row in former_names(module)],
-)
-async def test_a_duration_has_both_names_and_takes_one(module, owner, function, name):
+@pytest.mark.parametrize("module", [coordinator_client, aio, testing])
+def test_the_name_of_each_duration_ends_with_its_unit(module):
+    found = durations(module)
+    assert found
+    assert [row for row in found if not row[-1].endswith("_s")] == []
+
+
+@pytest.mark.parametrize("module", [coordinator_client, aio])
+async def test_the_error_for_a_wrong_duration_of_a_session_names_the_argument(module):
     client = module.connect(NOWHERE)
     try:
-        if owner is module.Client:
-            call, arguments = (
-                getattr(client, function.__name__),
-                REQUIRED.get(function.__name__, ("a",)),
-            )
-            others = {}
-        else:
-            call, arguments = owner, ()
-            others = {"ttl": 5} if owner is module.TtlCheck and name != "ttl" else {}
-        made = []
-        for given in (name, f"{name}_s"):
-            made.append(call(*arguments, **others, **{given: 3}))
-            with pytest.raises(errors.InvalidArgument, match=f"^{given} is -1"):
-                call(*arguments, **others, **{given: -1})
-        both = others | {name: 4, f"{name}_s": 3}
-        if owner is module.Client:
-            with pytest.raises(errors.InvalidArgument, match="give only one"):
-                call(*arguments, **both)
-        else:
-            assert call(*arguments, **both) == made[0]
-            assert (
-                made[0] == made[1] and getattr(made[0], f"{name}_s") == getattr(made[1], name) == 3
-            )
+        for method, arguments in REQUIRED.items():
+            call = getattr(client, method)
+            names = inspect.signature(call).parameters.keys()
+            for name in names & {"ttl_s", "disconnect_grace_s", "drain_s"}:
+                call(*arguments, **{name: 3})
+                with pytest.raises(errors.InvalidArgument, match=f"^{name} is -1"):
+                    call(*arguments, **{name: -1})
     finally:
         if inspect.iscoroutine(closing := client.close()):
             await closing
 
 
-def test_the_value_arrives_by_position_and_by_either_name():
+def test_a_ttl_arrives_by_position_and_by_name():
     with coordinator_client.connect(NOWHERE) as client:
-        sessions = (
-            client.session(3),
-            client.session(ttl=3),
-            client.session(ttl_s=3),
-            client.session(),
-        )
-        assert [session.ttl_s for session in sessions] == [3, 3, 3, 10]
-        with pytest.raises(errors.InvalidArgument, match="give only one"):
-            client.session(3, ttl_s=3)
-
-
-def test_checks_remain_dataclasses_with_their_fields():
-    check = aio.HttpCheck("/up", interval_s=3)
-    assert dataclasses.replace(check, interval=4).to_json()["interval_ms"] == 4000
+        sessions = client.session(3), client.session(ttl_s=3), client.session()
+        assert [session.ttl_s for session in sessions] == [3, 3, 10]
     assert aio.TtlCheck(3) == aio.TtlCheck(ttl_s=3)
 
 
 @pytest.mark.parametrize(
-    "check", [aio.HttpCheck("/up"), aio.TcpCheck(port=1), aio.GrpcCheck(), aio.TtlCheck(3)]
+    ("check", "names"),
+    [
+        (aio.HttpCheck("/up"), "interval timeout"),
+        (aio.TcpCheck(port=1), "interval timeout"),
+        (aio.GrpcCheck(), "interval timeout"),
+        (aio.TtlCheck(3), "ttl"),
+    ],
 )
-def test_replace_takes_the_names_with_the_unit(check):
-    for name in check.DURATIONS:
+def test_the_seconds_of_a_check_are_stored_as_milliseconds(check, names):
+    for name in ("deregister_critical_after", *names.split()):
         replaced = dataclasses.replace(check, **{f"{name}_s": 7})
         assert replaced.to_json() == check.to_json() | {f"{name}_ms": 7000}
         with pytest.raises(errors.InvalidArgument, match=f"^{name}_s is -1"):

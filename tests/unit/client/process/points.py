@@ -158,26 +158,26 @@ def first_put(client, stack):
 
 
 def acquire(client, stack):
-    lock = client.lock("job", ttl=60)
+    lock = client.lock("job", ttl_s=60)
     stack.callback(lock.release)
     return lambda: lock.acquire(WAIT_S)
 
 
 def release(client, stack):
-    lock = client.lock("job", ttl=60)
+    lock = client.lock("job", ttl_s=60)
     lock.acquire(WAIT_S)
     stack.callback(lock.release)
     return lock.release
 
 
 def register(client, stack):
-    registration = client.register("web", "127.0.0.1", 80, ttl=60)
+    registration = client.register("web", "127.0.0.1", 80, ttl_s=60)
     stack.callback(registration.close)
     return registration.open
 
 
 def deregister(client, stack):
-    return stack.enter_context(client.register("web", "127.0.0.1", 80, ttl=60)).close
+    return stack.enter_context(client.register("web", "127.0.0.1", 80, ttl_s=60)).close
 
 
 def discover(client, stack):

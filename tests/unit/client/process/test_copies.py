@@ -155,7 +155,7 @@ def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread,
         os.read(start, 1)
         written, tenures = [], []
         for number in range(3):
-            with contextlib.suppress(CoordinatorError), client.lock("job", ttl=3) as lock:
+            with contextlib.suppress(CoordinatorError), client.lock("job", ttl_s=3) as lock:
                 began = time.monotonic()
                 written.append(client.put(f"/writes/{os.getpid()}-{number}").key)
                 if (ended := time.monotonic()) and lock.held:
@@ -285,7 +285,7 @@ async def test_a_stream_that_ends_before_its_first_use_is_replaced(step_clock, s
     """A stream can end unused if its node restarts, or if a proxy closes it as idle."""
     async with (
         aio.connect(stage.addresses, numbered_writes=False) as client,
-        client.lock("job", ttl=600) as lock,
+        client.lock("job", ttl_s=600) as lock,
     ):
         cut_streams(client)
         await until(lambda: lock.session.endpoint)
@@ -294,7 +294,7 @@ async def test_a_stream_that_ends_before_its_first_use_is_replaced(step_clock, s
 
 
 async def test_after_a_step_a_slow_node_has_the_rest_of_the_ttl(step_clock, client, monkeypatch):
-    async with client.lock("job", ttl=60) as lock:
+    async with client.lock("job", ttl_s=60) as lock:
         step_clock(12)
         await until(lambda: lock.held)
         stream, answers = lock.session._keep_alive._stream, []

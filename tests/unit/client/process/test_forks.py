@@ -186,7 +186,7 @@ def test_a_claim_still_belongs_to_the_parent(blocking: Client) -> None:
 @pytest.mark.ci
 def test_a_registration_still_belongs_to_the_parent(blocking: Client) -> None:
     checks = {"own": coordinator_client.TtlCheck(5)}
-    with blocking.register("web", "127.0.0.1", 80, ttl=5, checks=checks) as mine:
+    with blocking.register("web", "127.0.0.1", 80, ttl_s=5, checks=checks) as mine:
         mine.report("own")
 
         def use() -> bool:
@@ -215,7 +215,7 @@ def test_views_and_caches_continue_in_the_child(blocking: Client) -> None:
             assert (cache.stale, view.stale) == (True, True)
             assert [kv.key for kv in cache] == [b"/c/1"]
             cache.wait_for_revision(blocking.put("/c/2").revision, WAIT_S)
-            with blocking.register("web", "127.0.0.1", 80, ttl=5):
+            with blocking.register("web", "127.0.0.1", 80, ttl_s=5):
                 (instance,) = view.wait_for(1, WAIT_S)
             assert (cache.stale, view.stale) == (False, False)
             return len(cache), instance.endpoint

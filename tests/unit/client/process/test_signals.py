@@ -78,7 +78,7 @@ def test_the_exception_of_a_handler_reaches_the_program(connect, prepare, stride
     with (
         connect() as client,
         ThreadPoolExecutor(1) as other,
-        client.session(60, disconnect_grace=1) as bystander,
+        client.session(60, disconnect_grace_s=1) as bystander,
     ):
         each_point(connect, prepare, Interrupter(stride), attempt)
 

@@ -95,7 +95,7 @@ async def test_arguments_are_checked_first() -> None:
         with pytest.raises(InvalidArgument, match="count"):
             client.double_barrier("b", 0)
         with pytest.raises(InvalidArgument, match="ttl"):
-            client.double_barrier("b", 2, ttl=-1)
+            client.double_barrier("b", 2, ttl_s=-1)
         with pytest.raises(InvalidArgument, match="timeout_s"):
             await client.double_barrier("b", 2).enter(-1)
         with pytest.raises(InvalidArgument, match="timeout_s"):

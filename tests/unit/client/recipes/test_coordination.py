@@ -13,9 +13,9 @@ WRONG: list[tuple[str, Callable[[aio.Client], object]]] = [
     ("semaphore name", lambda client: client.semaphore("a b", 1)),
     ("election name", lambda client: client.election("ä")),
     ("permits is", lambda client: client.semaphore("a", 0)),
-    ("ttl is", lambda client: client.lock("a", ttl=-1)),
-    ("ttl is", lambda client: client.election("a", ttl="x")),  # type: ignore[arg-type]  # wrong on purpose
-    ("disconnect_grace is", lambda client: client.rwlock("a", disconnect_grace=float("nan"))),
+    ("ttl_s is", lambda client: client.lock("a", ttl_s=-1)),
+    ("ttl_s is", lambda client: client.election("a", ttl_s="x")),  # type: ignore[arg-type]  # wrong on purpose
+    ("disconnect_grace_s is", lambda client: client.rwlock("a", disconnect_grace_s=float("nan"))),
     ("owner is", lambda client: client.lock("a", owner=b"x")),  # type: ignore[arg-type]  # wrong on purpose
     ("on_lost is", lambda client: client.election("a", on_lost=1)),  # type: ignore[arg-type]  # wrong on purpose
     ("reentrant is", lambda client: client.lock("a", reentrant=2)),  # type: ignore[arg-type]  # wrong on purpose
@@ -32,7 +32,7 @@ async def test_invalid_arguments_are_named(
 
 
 async def test_the_metadata_of_a_session_names_its_purpose(client: aio.Client) -> None:
-    async with client.lock("a", ttl=7, disconnect_grace=0.5) as lock:
+    async with client.lock("a", ttl_s=7, disconnect_grace_s=0.5) as lock:
         assert lock.session is not None
         found = await client.get_session(lock.session.id)
         assert (found.ttl_s, found.disconnect_grace_s) == (7, 0.5)
@@ -42,7 +42,7 @@ async def test_the_metadata_of_a_session_names_its_purpose(client: aio.Client) -
 
 async def test_the_cluster_refuses_a_ttl_outside_its_limits(client: aio.Client) -> None:
     with pytest.raises(InvalidArgument):
-        await client.lock("a", ttl=0.001).acquire()
+        await client.lock("a", ttl_s=0.001).acquire()
 
 
 @pytest.mark.ci

@@ -101,7 +101,7 @@ async def expect(leaders: aio.Leaders, text: str) -> None:
 async def test_an_isolated_leader_is_informed_of_its_loss(stage: Stage, client: aio.Client) -> None:
     reported: list[aio.Election] = []
     with pytest.raises(SessionLost):
-        async with client.election("a", ttl=0.6, on_lost=reported.append) as election:
+        async with client.election("a", ttl_s=0.6, on_lost=reported.append) as election:
             await election.campaign("one")
             for node in range(3):
                 await stage.stop_front(node)
@@ -143,7 +143,7 @@ async def test_a_leader_and_its_standby_go_on_after_an_outage(stage: Stage, writ
                     await election.guarded_put("/state", name)
             return name
 
-        return await client.election("a", ttl=0.5).run(lead, name)
+        return await client.election("a", ttl_s=0.5).run(lead, name)
 
     async with aio.connect(stage.addresses, timeout_s=0.2) as client:
         both = asyncio.gather(run("one"), run("two"))
@@ -190,7 +190,7 @@ def test_the_blocking_loop_campaigns_again_until_its_client_is_closed(
 
     with ThreadPoolExecutor() as pool:
         with coordinator_client.connect(stage_thread.addresses) as client:
-            running = pool.submit(client.election("a", ttl=2).run, lead)
+            running = pool.submit(client.election("a", ttl_s=2).run, lead)
             wait_until(lambda: sessions)
             blocking.close_session(sessions[0])
             wait_until(lambda: len(sessions) > 1)

@@ -80,7 +80,7 @@ async def test_each_client_only_waits_for_its_predecessor(client: aio.Client) ->
 
 
 async def test_the_next_client_gets_the_lock_when_the_holder_dies(client: aio.Client) -> None:
-    holder = client.lock("a", ttl=30)
+    holder = client.lock("a", ttl_s=30)
     await holder.acquire()
     waiting = asyncio.create_task(client.lock("a").acquire())
     await wait_count(client, "/locks/a/", 2)
@@ -116,7 +116,7 @@ async def test_a_reentrant_lock_counts(client: aio.Client) -> None:
 
 @pytest.mark.ci
 async def test_a_lost_reentrant_lock_can_not_be_reentered(client: aio.Client) -> None:
-    lock = client.lock("a", reentrant=True, ttl=0.6)
+    lock = client.lock("a", reentrant=True, ttl_s=0.6)
     await lock.acquire()
     await lock.acquire()
     assert lock.session is not None
@@ -190,7 +190,7 @@ def test_the_blocking_client_has_timeouts_and_reports_a_loss(
     stage_thread: StageThread, blocking: coordinator_client.Client
 ) -> None:
     lost = threading.Event()
-    lock = blocking.lock("a", ttl=4, reentrant=True, on_lost=lambda lock: lost.set())
+    lock = blocking.lock("a", ttl_s=4, reentrant=True, on_lost=lambda lock: lost.set())
     with lock, lock:
         for timeout_s in (0, 0.2):
             with pytest.raises(DeadlineExceeded):
@@ -214,7 +214,7 @@ def test_the_blocking_client_has_timeouts_and_reports_a_loss(
 
     def wait() -> None:
         try:
-            blocking.lock("a", ttl=4).acquire()
+            blocking.lock("a", ttl_s=4).acquire()
         except SessionLost:
             waiting.append("lost")
 

@@ -41,7 +41,7 @@ async def test_a_waiting_client_does_not_poll(stage: Stage, client: aio.Client) 
             return await attempt(endpoint, method, request, timeout_s, **options)
 
         waiter._connection.attempt = record  # type: ignore[method-assign]  # records calls
-        lock = waiter.lock("a", ttl=0.5)
+        lock = waiter.lock("a", ttl_s=0.5)
         waiting = asyncio.create_task(lock.acquire())
         await asyncio.wait_for(looked.wait(), WAIT_S)
         before = len(asked)
@@ -163,11 +163,11 @@ async def test_it_reads_the_queue_again_after_compaction(stage: Stage, client: a
     async with (
         aio.connect([stage.endpoints[0], stage.endpoints[2]]) as other,
         aio.connect(lonely) as waiter,
-        waiter.lock("mine", ttl=30),
+        waiter.lock("mine", ttl_s=30),
     ):
         holder = other.lock("a")
         await holder.acquire()
-        lock = waiter.lock("a", ttl=30)
+        lock = waiter.lock("a", ttl_s=30)
         waiting = asyncio.create_task(lock.acquire())
         await wait_count(other, "/locks/a/", 2)
         await idle(0.1)
@@ -182,7 +182,7 @@ async def test_it_reads_the_queue_again_after_compaction(stage: Stage, client: a
 
 async def test_a_lost_session_ends_the_wait(client: aio.Client) -> None:
     async with client.lock("a"):
-        late = client.lock("a", ttl=0.6)
+        late = client.lock("a", ttl_s=0.6)
         waiting = asyncio.create_task(late.acquire())
         await wait_count(client, "/locks/a/", 2)
         key = (await keys_of(client, "/locks/a/"))[-1]
@@ -207,9 +207,9 @@ async def test_deleting_its_key_ends_the_wait(client: aio.Client) -> None:
 
 async def test_without_a_node_the_wait_ends_with_the_ttl(stage: Stage) -> None:
     async with aio.connect(stage.addresses, timeout_s=0.3) as client:
-        holder = client.lock("a", ttl=30)
+        holder = client.lock("a", ttl_s=30)
         await holder.acquire()
-        waiting = asyncio.create_task(client.lock("a", ttl=0.6).acquire())
+        waiting = asyncio.create_task(client.lock("a", ttl_s=0.6).acquire())
         await wait_count(client, "/locks/a/", 2)
         for node in range(3):
             await stage.stop_front(node)
@@ -223,7 +223,7 @@ async def test_without_a_node_the_wait_ends_with_the_ttl(stage: Stage) -> None:
 
 async def test_closing_the_client_ends_the_wait(stage: Stage, client: aio.Client) -> None:
     async with client.lock("a"), aio.connect(stage.addresses) as other:
-        waiting = asyncio.create_task(other.lock("a", ttl=1).acquire())
+        waiting = asyncio.create_task(other.lock("a", ttl_s=1).acquire())
         await wait_count(client, "/locks/a/", 2)
         await other.close()
         with pytest.raises((Closed, SessionLost)):
@@ -237,7 +237,7 @@ async def cleaned_up(client: aio.Client) -> None:
 async def test_a_lost_lock_is_passed_on_when_it_is_released_and_a_node_answers(
     client: aio.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lock = client.lock("a", ttl=600)
+    lock = client.lock("a", ttl_s=600)
     await lock.acquire()
     lock.session.declare_lost(UNCONFIRMED)
     await cleaned_up(client)
@@ -255,7 +255,7 @@ async def test_a_lost_lock_is_passed_on_when_it_is_released_and_a_node_answers(
 
 async def test_a_lost_waiter_leaves_the_queue(client: aio.Client) -> None:
     async with client.lock("a") as holder:
-        waiting = asyncio.create_task(client.lock("a", ttl=600).acquire())
+        waiting = asyncio.create_task(client.lock("a", ttl_s=600).acquire())
         await wait_count(client, "/locks/a/", 2)
         (waiter,) = (
             kv for kv in (await client.range("/locks/", prefix=True)).kvs if kv.key != holder.key
@@ -271,7 +271,7 @@ async def test_a_lost_waiter_leaves_the_queue(client: aio.Client) -> None:
 async def test_a_lost_session_stays_if_it_may_belong_to_another_process(
     client: aio.Client, monkeypatch: pytest.MonkeyPatch, doubt: str
 ) -> None:
-    lock = client.lock("a", ttl=600)
+    lock = client.lock("a", ttl_s=600)
     await lock.acquire()
     session = lock.session
     if doubt == "no key":

@@ -55,7 +55,7 @@ async def test_a_lock_that_is_not_held_can_not_guard_writes(client: aio.Client) 
 @pytest.mark.ci
 async def test_a_loss_is_reported_at_once_and_only_once(stage: Stage, client: aio.Client) -> None:
     reported: list[aio.Lock] = []
-    lock = client.lock("a", ttl=0.6, on_lost=reported.append)
+    lock = client.lock("a", ttl_s=0.6, on_lost=reported.append)
     await lock.acquire()
     fence = lock.fence
     for node in range(3):
@@ -78,7 +78,7 @@ async def test_a_loss_is_reported_at_once_and_only_once(stage: Stage, client: ai
 
 
 async def test_a_loss_that_is_detected_at_the_release_is_reported(client: aio.Client) -> None:
-    lock = client.lock("a", ttl=30)
+    lock = client.lock("a", ttl_s=30)
     await lock.acquire()
     assert lock.session is not None
     await client.close_session(lock.session.id)
@@ -88,15 +88,15 @@ async def test_a_loss_that_is_detected_at_the_release_is_reported(client: aio.Cl
 
 async def test_a_block_does_not_hide_a_loss(client: aio.Client) -> None:
     with pytest.raises(SessionLost):
-        async with client.lock("a", ttl=30) as lock:
+        async with client.lock("a", ttl_s=30) as lock:
             assert lock.session is not None
             await client.close_session(lock.session.id)
     with pytest.raises(ZeroDivisionError):
-        async with client.lock("a", ttl=30) as lock:
+        async with client.lock("a", ttl_s=30) as lock:
             assert lock.session is not None
             await client.close_session(lock.session.id)
             raise ZeroDivisionError
-    async with client.lock("a", ttl=30) as lock:
+    async with client.lock("a", ttl_s=30) as lock:
         assert lock.session is not None
         await client.close_session(lock.session.id)
         # The program already knows of the loss.
@@ -129,7 +129,7 @@ async def test_a_failing_callback_does_no_harm(
     def fail(lock: aio.Lock) -> None:
         raise ZeroDivisionError
 
-    lock = client.lock("a", ttl=0.5, on_lost=fail)
+    lock = client.lock("a", ttl_s=0.5, on_lost=fail)
     await lock.acquire()
     assert lock.session is not None
     await client.close_session(lock.session.id)

@@ -163,7 +163,7 @@ async def test_a_deleted_result_is_written_again(client: aio.Client) -> None:
 
 async def test_a_report_survives_the_session_of_the_registration(client: aio.Client) -> None:
     checks = {"loop": TtlCheck(5)}
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", checks=checks, ttl=0.6) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", checks=checks, ttl_s=0.6) as mine:
         await mine.report("loop")
         first = mine.session
         assert first is not None
@@ -177,7 +177,7 @@ async def test_a_report_finds_a_node_or_fails(stage: Stage) -> None:
     async with (
         aio.connect(stage.addresses, shuffle=False, timeout_s=1) as client,
         client.register(
-            "pay", "127.0.0.1", 80, id="i-1", checks={"loop": TtlCheck(30)}, disconnect_grace=None
+            "pay", "127.0.0.1", 80, id="i-1", checks={"loop": TtlCheck(30)}, disconnect_grace_s=None
         ) as mine,
     ):
         await mine.report("loop")

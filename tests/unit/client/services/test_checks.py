@@ -31,12 +31,12 @@ def test_checks_become_the_json_of_the_specification() -> None:
             status="200-204,301",
             body_contains="ok",
             tls_verify=False,
-            interval=1.5,
-            timeout=0.25,
+            interval_s=1.5,
+            timeout_s=0.25,
             failures_before_critical=3,
             successes_before_passing=2,
             initial="passing",
-            deregister_critical_after=60,
+            deregister_critical_after_s=60,
         ),
         "tcp": TcpCheck(port=81),
         "grpc": GrpcCheck(service="pay.v1", host="::1", tls=True),
@@ -70,10 +70,10 @@ WRONG: list[tuple[Callable[..., Any], dict[str, Any], str]] = [
     *(
         (TcpCheck, {name: value}, name)
         for name, value in (
-            ("interval", 0), ("interval", 0.01), ("interval", math.nan), ("interval", "1"), ("interval", 1e6),
-            ("timeout", 0), ("timeout", 61), ("timeout", None), ("failures_before_critical", 0),
+            ("interval_s", 0), ("interval_s", 0.01), ("interval_s", math.nan), ("interval_s", "1"), ("interval_s", 1e6),
+            ("timeout_s", 0), ("timeout_s", 61), ("timeout_s", None), ("failures_before_critical", 0),
             ("failures_before_critical", 1.5), ("successes_before_passing", 101), ("initial", "draining"),
-            ("initial", []), ("deregister_critical_after", 0), ("deregister_critical_after", True),
+            ("initial", []), ("deregister_critical_after_s", 0), ("deregister_critical_after_s", True),
             ("host", ""), ("host", "[::1]"), ("host", 3), ("port", 0), ("port", 65_536), ("port", "80"),
         )
     ),
@@ -94,7 +94,7 @@ WRONG: list[tuple[Callable[..., Any], dict[str, Any], str]] = [
         (GrpcCheck, {name: value}, name)
         for name, value in (("service", 3), ("service", "x" * 2000), ("port", -1), ("tls", "no"))
     ),
-    *((TtlCheck, {"ttl": value}, "ttl") for value in (0, 0.1, -1, math.inf, "3", None, 1e6)),
+    *((TtlCheck, {"ttl_s": value}, "ttl_s") for value in (0, 0.1, -1, math.inf, "3", None, 1e6)),
 ]  # fmt: skip
 
 

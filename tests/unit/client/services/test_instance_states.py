@@ -75,7 +75,7 @@ async def test_no_state_remains_after_its_instance_is_removed(client: aio.Client
 async def test_an_instance_drains_before_it_is_removed(client: aio.Client) -> None:
     async with client.discover("pay") as view:
         changes = view.changes()
-        async with client.register("pay", "127.0.0.1", 80, id="i-1", drain=0.3):
+        async with client.register("pay", "127.0.0.1", 80, id="i-1", drain_s=0.3):
             assert (await changes.next(10)).type.value == "added"
             left_at = asyncio.get_running_loop().time()
         assert asyncio.get_running_loop().time() - left_at >= 0.29
@@ -88,7 +88,7 @@ async def test_an_instance_drains_before_it_is_removed(client: aio.Client) -> No
 async def test_draining_ends_with_the_registration(client: aio.Client) -> None:
     async with client.discover("pay") as view:
         changes = view.changes()
-        mine = await client.register("pay", "127.0.0.1", 80, id="i-1", drain=60).open()
+        mine = await client.register("pay", "127.0.0.1", 80, id="i-1", drain_s=60).open()
         with pytest.raises(InvalidArgument, match="drain_s"):
             await mine.close(drain_s=-1)
         closing = asyncio.create_task(mine.close())
@@ -106,7 +106,7 @@ async def test_an_operator_deregisters_an_instance_and_the_cause_is_reported(
 ) -> None:
     async with (
         client.discover("pay") as view,
-        client.register("pay", "h", 80, id="i-1", ttl=1.0) as mine,
+        client.register("pay", "h", 80, id="i-1", ttl_s=1.0) as mine,
     ):
         changes = view.changes()
         assert (await changes.next(10)).type.value == "added"

@@ -54,9 +54,9 @@ async def test_both_keys_are_written_with_one_session_in_one_revision(client: ai
     ("settings", "grace_s"),
     [
         ({}, 1.0),
-        ({"disconnect_grace": None}, None),
-        ({"disconnect_grace": 0.25}, 0.25),
-        ({"ttl": 0.6}, 0.6),
+        ({"disconnect_grace_s": None}, None),
+        ({"disconnect_grace_s": 0.25}, 0.25),
+        ({"ttl_s": 0.6}, 0.6),
     ],
 )
 async def test_an_instance_is_removed_soon_after_its_program_ends(
@@ -86,7 +86,7 @@ async def test_a_write_does_not_wait_behind_all_new_registrations(client: aio.Cl
 async def test_an_instance_registers_again_after_a_lost_session(client: aio.Client) -> None:
     async with (
         client.discover("pay") as view,
-        client.register("pay", "127.0.0.1", 80, id="i-1", ttl=2.0) as mine,
+        client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=2.0) as mine,
     ):
         changes = view.changes()
         for _ in range(2):
@@ -106,7 +106,7 @@ async def test_an_instance_registers_again_after_a_lost_session(client: aio.Clie
 async def test_an_instance_registers_again_after_all_nodes_were_down(
     stage: Stage, client: aio.Client
 ) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=0.6) as mine:
         first = mine.session
         assert first is not None
         for node in range(3):
@@ -131,7 +131,7 @@ async def lose_during_an_outage(stage: Stage, mine: aio.Registration) -> None:
 async def test_an_outage_longer_than_the_ttl_changes_nothing_for_subscribers(
     stage: Stage, client: aio.Client
 ) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=1.0) as mine:
         before = await client.range("/services/", prefix=True)
         for leader in (1, 2):
             await lose_during_an_outage(stage, mine)
@@ -147,7 +147,7 @@ async def test_an_outage_longer_than_the_ttl_changes_nothing_for_subscribers(
 async def test_a_state_set_during_an_outage_is_written_after_it(
     stage: Stage, client: aio.Client
 ) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=1.0) as mine:
         await lose_during_an_outage(stage, mine)
         with pytest.raises(SessionLost):
             await mine.set_state("critical")
@@ -159,7 +159,7 @@ async def test_a_state_set_during_an_outage_is_written_after_it(
 
 @pytest.mark.ci
 async def test_other_keys_of_a_lost_session_end_with_it(stage: Stage, client: aio.Client) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=1.0) as mine:
         await mine.session.put("/owned")
         await lose_during_an_outage(stage, mine)
         await stage.elect(1)
@@ -171,7 +171,7 @@ async def test_other_keys_of_a_lost_session_end_with_it(stage: Stage, client: ai
 async def test_a_session_that_has_ended_meanwhile_is_replaced(
     stage: Stage, client: aio.Client
 ) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=0.6) as mine:
         first = mine.instance.session
         for node in range(3):
             await stage.stop_front(node)
@@ -189,7 +189,7 @@ def test_a_blocking_registration_continues_its_session_after_an_outage() -> None
     with (
         StageThread() as stage,
         coordinator_client.connect(stage.addresses) as blocking,
-        blocking.register("pay", "127.0.0.1", 80, id="i-1", ttl=4.0) as mine,
+        blocking.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=4.0) as mine,
     ):
         stage.elect(None)
         wait_until(lambda: not mine.registered)
@@ -212,7 +212,7 @@ async def test_the_state_of_an_instance_can_be_set(client: aio.Client) -> None:
 
 
 async def test_a_state_that_an_operator_set_survives_a_new_session(client: aio.Client) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=0.6) as mine:
         # The operator's key belongs to no session, so it still exists after the first session.
         await client.put(STATE, '{"state":"maintenance"}')
         assert mine.session is not None
@@ -502,7 +502,7 @@ async def test_closing_the_client_logs_nothing(
 async def test_a_state_set_without_a_session_is_written_later(
     stage: Stage, client: aio.Client
 ) -> None:
-    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl_s=0.6) as mine:
         assert mine.session is not None
         session = mine.session
         for node in range(3):
@@ -521,7 +521,7 @@ async def test_a_state_set_without_a_session_is_written_later(
 
 async def test_a_registration_ends_with_its_client(stage: Stage) -> None:
     client = await aio.connect(stage.addresses)
-    mine = await client.register("pay", "127.0.0.1", 80, ttl=0.5).open()
+    mine = await client.register("pay", "127.0.0.1", 80, ttl_s=0.5).open()
     await client.close()
     assert mine.session is not None
     assert await mine.session.lost.wait(WAIT_S)
@@ -543,7 +543,7 @@ async def test_a_state_that_was_set_without_a_session_is_written_with_the_next(
 
 
 async def test_a_drain_that_is_cancelled_deregisters_at_once(client: aio.Client) -> None:
-    mine = await client.register("pay", "127.0.0.1", 80, id="i-1", drain=60).open()
+    mine = await client.register("pay", "127.0.0.1", 80, id="i-1", drain_s=60).open()
     closing = asyncio.create_task(mine.close())
     while (await client.instances("pay"))[0].state.status != "draining":
         await idle(0.01)
@@ -613,7 +613,7 @@ async def test_a_replaced_instance_that_loses_its_session_does_not_take_the_id_b
 async def test_closing_a_replaced_registration_does_not_affect_its_successor(
     client: aio.Client,
 ) -> None:
-    old = await client.register("pay", "127.0.0.1", 80, id="i-1", drain=30).open()
+    old = await client.register("pay", "127.0.0.1", 80, id="i-1", drain_s=30).open()
     async with client.register("pay", "127.0.0.1", 81, id="i-1"):
         await until(lambda: not old.registered)
         await asyncio.wait_for(old.close(), WAIT_S)
@@ -738,7 +738,7 @@ async def test_a_program_can_start_while_the_cluster_is_full(
         Stage(limits) as stage,
         aio.connect(stage.addresses, numbered_writes=False) as client,
     ):
-        hog = await client.session(ttl=60).open()
+        hog = await client.session(ttl_s=60).open()
         await hog.put("/big", b"x" * (100_000 if lacking == "space" else 1))
         with pytest.raises(coordinator_client.LimitExceeded):
             await client.register("pay", "127.0.0.1", 80).open()
@@ -751,7 +751,7 @@ async def test_a_program_can_start_while_the_cluster_is_full(
 
 
 async def test_a_refusal_is_raised_at_once(client: aio.Client) -> None:
-    mine = client.register("pay", "127.0.0.1", 80, ttl=0.01, wait_s=30)
+    mine = client.register("pay", "127.0.0.1", 80, ttl_s=0.01, wait_s=30)
     with pytest.raises(InvalidArgument, match="ttl_s must be from"):
         await mine.open()
     with pytest.raises(InvalidArgument, match="wait_s"):

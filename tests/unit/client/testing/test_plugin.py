@@ -15,7 +15,7 @@ pytestmark = pytest.mark.xdist_group("testing")
 def test_a_node_is_available(coordinator_node: Node) -> None:
     with coordinator_client.connect(coordinator_node.endpoint) as client:
         client.put("/left/over", "x")
-        client.session(ttl=60).open().put("/held", "y")
+        client.session(ttl_s=60).open().put("/held", "y")
         assert client.get("/left/over") is not None
 
 
