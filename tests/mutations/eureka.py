@@ -55,7 +55,7 @@ MUTATIONS = [
     of_eureka(
         "changes-of-an-instance-of-eureka-are-atomic",
         "leases",
-        "tuple(map(writes.as_found, self.keys, found)),",
+        "tuple(map(writes.as_found, self.keys, found, strict=True)),",
         "(),",
         "leases",
     ),

@@ -428,7 +428,9 @@ CLIENT_PACKAGES = {
     "_transport": allow(BELOW_CORE, "google grpc"),
     "_async.core": allow(CORE, "google msgspec"),
     "_async.views": on_core("_async.views _services"),
-    "_async.services": on_core("_async.services _async.views _services", "httpx httpx2"),
+    "_async.services": on_core(
+        "_async.services _async.views _services", "google.protobuf httpx httpx2"
+    ),
     "_async.recipes": on_core("_async.recipes _recipes"),
     "_async.settings": on_core("_async.settings _async.views _services"),
     "_async.admin": on_core("_async.admin"),

@@ -5,6 +5,7 @@ import inspect
 import pickle
 import pkgutil
 import re
+from collections.abc import Mapping
 from pathlib import Path
 
 import grpc
@@ -17,13 +18,13 @@ from coordinator_client._transport.failures import Code, Failure
 from coordinator_common.configuration.keys import Place
 
 SAMPLES = {
-    "str": "some text",
-    "int": 7,
-    "float": 0.5,
-    "Mapping[str, str] | None": {"a": "b"},
-    "Failure": Failure(Code.UNAVAILABLE, "some text"),
-    "Place": Place("shop"),
-    "grpc.StatusCode": grpc.StatusCode.UNAVAILABLE,
+    str: "some text",
+    int: 7,
+    float: 0.5,
+    Mapping[str, str] | None: {"a": "b"},
+    Failure: Failure(Code.UNAVAILABLE, "some text"),
+    Place: Place("shop"),
+    grpc.StatusCode: grpc.StatusCode.UNAVAILABLE,
 }
 """An argument for each annotation in the constructors."""
 
@@ -45,7 +46,7 @@ def exception_classes():
 def example_of(kind):
     if not inspect.isfunction(kind.__init__):
         return kind("some text")
-    _, *parameters = inspect.signature(kind.__init__).parameters.values()
+    _, *parameters = inspect.signature(kind.__init__, eval_str=True).parameters.values()
     return kind(**{each.name: SAMPLES[each.annotation] for each in parameters})
 
 

@@ -33,9 +33,15 @@ def test_both_variants_have_the_same_names() -> None:
 
 
 def parameters(function: Callable[..., object]) -> list[str]:
-    """Returns a function's parameters without `Awaitable`, which only the asyncio client's callbacks return."""
+    """Returns a function's parameters, with the blocking client's classes and without `Awaitable`.
+
+    Only the asyncio client's callbacks return an `Awaitable`.
+    """
     found = map(str, inspect.signature(function).parameters.values())
-    return [re.sub(r"Awaitable\[(\w+)\]", r"\1", each) for each in found]
+    return [
+        re.sub(r"[\w.]*Awaitable\[(\w+)\]", r"\1", each.replace("._async.", "._sync."))
+        for each in found
+    ]
 
 
 def members(cls: type) -> dict[str, object]:
