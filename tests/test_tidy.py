@@ -491,6 +491,20 @@ def test_one_module_writes_files_atomically() -> None:
     report(complain_about_copies(pattern, RENAMES, "use coordinator_common/files/private.py"))
 
 
+def test_one_module_decodes_files() -> None:
+    allowed = {
+        "client/coordinator_common/configuration/text.py": 3,
+        "client/coordinator_common/configuration/editing/documents.py": 1,  # It writes the encoding that it has read.
+        "client/coordinator_common/files/json_text.py": 1,  # It passes UTF-8 on without decoding it.
+        "client/coordinator_client/_transport/credentials.py": 1,  # A token is ASCII, so it has its own message.
+        # These two read values and requests, for which only UTF-8 is valid.
+        "client/coordinator_common/validation.py": 1,
+        "coordinator/gateways/etcd/json_calls.py": 1,
+    }
+    pattern = r'detect_encoding|utf-8-sig|encoding="(?!utf-8")'
+    report(complain_about_copies(pattern, allowed, "use coordinator_common/configuration/text.py"))
+
+
 def test_one_module_splits_addresses() -> None:
     allowed = {
         "client/coordinator_common/addresses.py": 1,

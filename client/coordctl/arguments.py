@@ -1,7 +1,7 @@
 """Types of arguments: bytes, keys, text, whole numbers, percentages, NAME=VALUE pairs."""
 
 import os
-from typing import Any
+from typing import Any, BinaryIO
 
 import click
 
@@ -77,3 +77,9 @@ def pairs(context: click.Context, parameter: click.Parameter, given: tuple[str, 
             raise click.BadParameter(f"{pair!r} is not of the form NAME=VALUE")
         found[name] = value
     return found
+
+
+def name_of(file: BinaryIO) -> str:
+    """Returns what messages call a file that click has opened."""
+    name = getattr(file, "name", "<stdin>")
+    return "standard input" if name == "<stdin>" else str(name)

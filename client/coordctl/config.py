@@ -233,7 +233,7 @@ def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
     try:
         return place, review.checked(place, file.read())
     except InvalidDocument as error:
-        raise InvalidArgument(f"{file.name}: {error}") from None
+        raise InvalidArgument(f"{arguments.name_of(file)}: {error}") from None
 
 
 def _read_schema(file: BinaryIO) -> str:
@@ -241,7 +241,7 @@ def _read_schema(file: BinaryIO) -> str:
     try:
         return decode(file.read())
     except InvalidDocument as error:
-        raise InvalidArgument(f"{file.name}: {error}") from None
+        raise InvalidArgument(f"{arguments.name_of(file)}: {error}") from None
 
 
 _format_option = click.option(

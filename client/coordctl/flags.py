@@ -466,7 +466,7 @@ def import_flags(file: BinaryIO) -> None:
     try:
         found = read_flagd(file.read())
     except Fault as fault:
-        raise InvalidArgument(str(fault)) from None
+        raise InvalidArgument(f"{arguments.name_of(file)}: {fault}") from None
     with options().connect() as client:
         written = replace_flags(client, found.flags)
     kept_off, stopped, reduced = {}, {}, {}

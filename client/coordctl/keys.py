@@ -593,7 +593,7 @@ def txn(file: BinaryIO) -> None:
     try:
         nested = parse(file.read())
     except TransactionError as error:
-        raise click.UsageError(visible(str(error))) from error
+        raise click.UsageError(visible(f"{arguments.name_of(file)}: {error}")) from error
     note_transaction(nested)
     with options().connect() as client:
         result = commit_with_warnings(client, nested)

@@ -1,12 +1,12 @@
 """Reads passwords from the terminal or a file, so that they appear neither on a command line nor in a message."""
 
-import codecs
 import sys
 from typing import BinaryIO
 
 import click
 
-from coordinator_common.configuration.text import InvalidDocument, decode
+from coordctl import arguments
+from coordinator_common.configuration.text import InvalidDocument, first_line
 
 password_file = click.option(
     "--password-file",
@@ -25,15 +25,10 @@ def read_password(file: BinaryIO | None, question: str, *, new: bool = False) ->
         typed: str = click.prompt(question, hide_input=True, confirmation_prompt=new, err=True)
         return typed
     source = file or sys.stdin.buffer
-    content = source.readline()
-    if b"\0" in content or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        # Read the rest too, because in UTF-16 the byte 0x0A does not reliably mark the end of a line.
-        content += source.read()
     try:
-        password = decode(content).partition("\n")[0]
-    except InvalidDocument:
-        # Hide the original error, whose message would reveal a byte of the password.
-        raise click.UsageError("the password is not UTF-8") from None
+        password = first_line(source)
+    except InvalidDocument as error:
+        raise click.UsageError(f"{arguments.name_of(source)}: {error}") from None
     if not password:
         raise click.UsageError("the password is missing: the first line is empty")
     return password

@@ -42,7 +42,11 @@ class TransactionError(ValueError):
 def parse(text: bytes) -> Nested:
     """Parses JSON text into a transaction. Raises TransactionError."""
     try:
-        document = read_json(decode(text))
+        decoded = decode(text)
+    except InvalidDocument as error:
+        raise TransactionError(str(error)) from error
+    try:
+        document = read_json(decoded)
     except InvalidDocument as error:
         raise TransactionError(f"the transaction is not JSON: {error}") from error
     return _txn(document, "", 0)

@@ -14,6 +14,7 @@ from typing import Any
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
 from coordinator_common.addresses import without_schemes
+from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.files import private
 from coordinator_common.tls_settings import VARIABLES, Tls
 
@@ -126,9 +127,9 @@ def find_target(chosen: str = "") -> Target:
 def _read(path: Path) -> dict[str, Any]:
     try:
         with path.open("rb") as file:
-            content = validation.json_object(
-                file.read(SIZE_BYTES_MAX).removeprefix(b"\xef\xbb\xbf")
-            )
+            content = validation.json_object(decode(file.read(SIZE_BYTES_MAX)).encode())
+    except InvalidDocument as error:
+        raise InvalidArgument(f"{path}: {error}") from None
     except OSError as error:
         raise InvalidArgument(f"can't read {path}: {error.strerror}") from None
     if content is None:

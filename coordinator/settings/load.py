@@ -115,9 +115,7 @@ def _read_file(path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(decode(content))
     except InvalidDocument as error:
-        raise ConfigError(
-            f"the configuration file {path} is not UTF-8, see line {error.line}; save it as UTF-8"
-        ) from error
+        raise ConfigError(f"the configuration file {path}: {error}") from error
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f"the configuration file {path} is not TOML: {error}") from error
 

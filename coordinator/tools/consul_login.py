@@ -5,6 +5,8 @@ import os
 
 import click
 
+from coordinator_common.configuration.text import InvalidDocument, decode
+
 TOKEN_SIZE_BYTES_MAX = 64 * 1024
 
 CONSUL_NODES = (
@@ -30,8 +32,10 @@ def consul_headers(token: str | None) -> dict[str, str]:
     """Returns the headers for the real Consul, with credentials from its tools' variables. Raises click.UsageError."""
     if token is None and (file := os.environ.get("CONSUL_HTTP_TOKEN_FILE")):
         try:
-            with open(file, encoding="latin-1") as opened:
-                token = opened.read(TOKEN_SIZE_BYTES_MAX)
+            with open(file, "rb") as opened:
+                token = decode(opened.read(TOKEN_SIZE_BYTES_MAX))
+        except InvalidDocument as error:
+            raise click.UsageError(f"CONSUL_HTTP_TOKEN_FILE: {file}: {error}") from None
         except OSError as error:
             raise click.UsageError(f"can't read CONSUL_HTTP_TOKEN_FILE: {error}") from None
     headers = token_headers(token or "", "Consul")

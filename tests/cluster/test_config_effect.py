@@ -110,6 +110,16 @@ def test_doctor_names_a_broken_document_without_an_alert(cluster):
         assert found[10:] == ["2 more configuration documents can't be parsed."]
         client.delete("/config/broken/", prefix=True)
         assert findings() == []
+        old = {"default.properties": "a=1\nb=Zoë", "prod/name": "Zoë", "prod/files/a.txt": "Zoë"}
+        for name, text in old.items():
+            client.put(f"/config/latin/{name}", text.encode("latin-1"))
+            client.put(f"/config/marked/{name}", text.encode("utf-16"))
+        cure = "the text is not UTF-8: save the file as UTF-8."
+        assert findings() == [
+            f"The document /config/latin/default.properties can't be parsed: line 2: {cure}",
+            f"The document /config/latin/prod/name can't be parsed: line 1: {cure}",
+        ]
+        assert client.get("/config/latin/prod/name").value == b"Zo\xeb"
 
 
 @pytest.mark.ci

@@ -5,9 +5,31 @@ from tests.mutations.mutation import Mutation
 CLIENT = "client/coordinator_common/configuration"
 GATEWAY = "coordinator/features/configuration"
 BINDING = "tests/unit/common/configuration/test_binding.py"
+SAVED_FILES = "tests/unit/test_saved_files.py"
 SPRING = "tests/unit/features/configuration/test_spring.py"
 
 MUTATIONS = [
+    Mutation(
+        "invalid-text-is-not-garbled",
+        f"{CLIENT}/text.py",
+        "content.decode(json.detect_encoding(content))",
+        'content.decode(json.detect_encoding(content), "replace")',
+        SAVED_FILES,
+    ),
+    Mutation(
+        "a-stream-honours-the-byte-order-mark",
+        f"{CLIENT}/text.py",
+        "json.detect_encoding(start)",
+        '"utf-8"',
+        SAVED_FILES,
+    ),
+    Mutation(
+        "invalid-text-in-a-stream-has-its-line",
+        f"{CLIENT}/text.py",
+        "_undecodable(error, number)",
+        "_undecodable(error)",
+        SAVED_FILES,
+    ),
     Mutation(
         "an-empty-section-hides-nothing",
         f"{CLIENT}/binder.py",

@@ -177,7 +177,7 @@ PACKAGES = {
     ),
     "gateways.zookeeper": allow(
         f"access.logins metrics.families metrics.measures state.former_sessions state.znodes {GATEWAY}",
-        "msgspec prometheus_client structlog coordinator_common.session_marks",
+        "msgspec prometheus_client structlog coordinator_common.session_marks coordinator_common.configuration.text",
     ),
     "subtrees": allow(
         f"state.consul.sessions {GATEWAY}",
@@ -312,7 +312,7 @@ PACKAGES = {
         "naming",
         "click coordinator_common.certificates.tls coordinator_common.certificates.reloading",
     ),
-    "tools.consul_login": allow("", "click"),
+    "tools.consul_login": allow("", "click coordinator_common.configuration.text"),
     "tools.connection_faults": allow(
         "naming tools.tls_options",
         "coordinator_common.certificates.tls coordinator_common.greetings",
@@ -331,7 +331,8 @@ PACKAGES = {
     ),
     "tools.recovery.regain_root": allow(
         "errors access.logins consensus.folder server.regain_root settings.core state.accounts",
-        "click msgspec coordinator_common.empty_arguments coordinator_common.files.private coordinator_common.printing",
+        "click msgspec coordinator_common.empty_arguments coordinator_common.files.private coordinator_common.printing "
+        "coordinator_common.configuration.text",
     ),
     "tools.recovery": allow(
         "errors certificates.revoked_by_cluster features.backups.settings server.bootstrap "

@@ -52,7 +52,7 @@ from coordinator_common.configuration.keys import (
     prefix_of,
 )
 from coordinator_common.configuration.rollouts import NEXT
-from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.empty_arguments import Effect
 
 
@@ -117,11 +117,9 @@ def _compare(
     return stored, dict(sorted(matches.items()))
 
 
-def _same(place: Place, one: bytes, other: bytes) -> bool:
+def _same(one: bytes, other: bytes) -> bool:
     try:
-        return one == other or review.normalised(place.format, one) == review.normalised(
-            place.format, other
-        )
+        return one == other or decode(one) == decode(other)
     except InvalidDocument:
         return False
 
@@ -246,7 +244,7 @@ def _changed_files(
     for path, match in matches.items():
         place, content = match.place, folder.files[path]
         before = documents[place].value if place in documents else None
-        unchanged = before is not None and _same(place, before, content)
+        unchanged = before is not None and _same(before, content)
         try:
             text = review.checked(place, content)
         except InvalidDocument as error:
@@ -419,7 +417,7 @@ def pull(
                 changes.append(Change(place, path, before, None))
             else:
                 warn(f"{path} has no document: `config push` would create it, --prune deletes it")
-        elif before is None or not _same(place, before, documents[place].value):
+        elif before is None or not _same(before, documents[place].value):
             folder.check_writable(path)
             changes.append(Change(place, path, before, documents[place].value))
     for key in stored.kvs:

@@ -1,9 +1,8 @@
 """The sources of items (keys and folders): a cluster at a revision, an export, or a backup."""
 
-import io
 import sqlite3
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import BinaryIO, Protocol, Self
@@ -19,7 +18,7 @@ from coordinator_client import Client, errors
 from coordinator_client._model.calls import HISTORY, Method, method_of
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import subtree_pb2 as pb
-from coordinator_common.configuration.text import InvalidDocument, encoding_of
+from coordinator_common.configuration.text import InvalidDocument, lines
 from coordinator_common.purposes import LAYOUT
 from coordinator_common.subtrees.formats import CELL_LENGTH_MAX, ExportReader
 from coordinator_common.subtrees.items import Item, decode_details, encode_details
@@ -300,33 +299,9 @@ class FileKeys:
             warn("the last row has no line break: if the file was cut, so is its last cell")
 
 
-class _Rejoined(io.RawIOBase):
-    """A stream of the bytes that were already read from a file, followed by the rest of the file."""
-
-    def __init__(self, start: bytes, rest: BinaryIO) -> None:
-        self._start = start
-        self._rest = rest
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]  # the only kind that it gets
-        piece = self._start[: len(buffer)] or self._rest.read(len(buffer))
-        buffer[: len(piece)], self._start = piece, self._start[len(piece) :]
-        return len(piece)
-
-
-def _lines(start: bytes, rest: BinaryIO) -> Iterable[str]:
-    mark, encoding = encoding_of(start)
-    text = io.TextIOWrapper(io.BufferedReader(_Rejoined(start[len(mark) :], rest)), encoding)
+def _lines(start: bytes, rest: BinaryIO) -> Iterator[str]:
     try:
-        while line := text.readline(CELL_LENGTH_MAX):
-            if len(line) == CELL_LENGTH_MAX:
-                raise InvalidDocument("a line is too long: export fewer keys at a time")
-            if "\0" in line:
-                raise InvalidDocument("it is neither an export nor a backup")
-            yield line
-    except UnicodeDecodeError:
-        raise InvalidDocument(
-            f"it is neither an export in {encoding.upper()} nor a backup"
-        ) from None
+        yield from lines(rest, CELL_LENGTH_MAX, start)
+    except InvalidDocument as error:
+        reason = f"it is neither an export nor a backup, because {error.reason}"
+        raise InvalidDocument(reason, error.line) from None

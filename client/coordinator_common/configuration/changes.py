@@ -82,6 +82,6 @@ def _lines(content: bytes | None) -> list[str]:
     if content is None:
         return []
     try:
-        return decode(content, latin_1=True).splitlines()
+        return decode(content).splitlines()
     except InvalidDocument:
         return [f"{size_text(len(content))} that are no text"]

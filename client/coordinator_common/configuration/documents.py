@@ -107,7 +107,7 @@ def _read_properties(content: bytes, as_written: bool) -> list[Value]:
     documents: list[dict[str, Value]] = [{}]
     line = 1
     budget = _SizeLimit()
-    text = decode(content, latin_1=True)
+    text = decode(content)
     for lines in _CONTINUED.finditer(text):
         if lines[0].count("\n") > CONTINUED_MAX:
             line += text.count("\n", 0, lines.start())

@@ -13,20 +13,15 @@ from coordinator_common.configuration.text import InvalidDocument, decode
 NAMES_SHOWN = 5
 
 
-def normalised(format: str, content: bytes) -> str:
-    """Returns a document's text as it is stored, whatever encoding and line ends it had. Raises InvalidDocument."""
-    return decode(content, latin_1=format == "properties")
-
-
 def checked(place: Place, content: bytes) -> str:
-    """Checks that programs can read a document, and returns its normalised text. Raises InvalidDocument."""
+    """Checks that programs can read a document, and returns its text as it is stored. Raises InvalidDocument."""
     try:
         _documents(place, {place.key.encode(): content}).parts(place)
     except InvalidDocument as error:
         # Raise the underlying error instead, whose message does not name the key.
         cause = error.__cause__
         raise cause if isinstance(cause, InvalidDocument) else error from None
-    return normalised(place.format, content)
+    return decode(content)
 
 
 def warnings(place: Place, before: bytes | None, entries: Mapping[bytes, bytes]) -> Iterator[str]:

@@ -1,25 +1,17 @@
-"""Decodes a text file, whichever encoding and line ends an editor has saved it with."""
+"""Turns the bytes of a text file into text, and explains why if it can't.
 
-import codecs
+Files are UTF-8, unless a byte-order mark says otherwise, as it does in the UTF-16 that PowerShell writes. The standard
+library reads the mark in `json.detect_encoding`, which has nothing to do with the syntax of JSON.
+"""
+
+import io
+import json
 import re
+from collections.abc import Iterator
+from typing import BinaryIO
 
 LINE_BREAK = re.compile("\r\n|\r|\n")
-
-_MARKS = (
-    # UTF-32 is tested first, because its little-endian byte-order mark begins with the mark of UTF-16.
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-    (codecs.BOM_UTF8, "utf-8"),
-)
-
-_ZEROS = {
-    (False, True, True, True): "utf-32-le",
-    (True, True, True, False): "utf-32-be",
-    (False, True): "utf-16-le",
-    (True, False): "utf-16-be",
-}
+FIRST_LINE_LENGTH_MAX = 1 << 16
 
 
 class InvalidDocument(ValueError):
@@ -32,46 +24,71 @@ class InvalidDocument(ValueError):
         self.line = line
 
 
-def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = False) -> str:
-    """Decodes a file, and converts its line breaks to LF unless `keep_line_ends` is set. Raises InvalidDocument.
-
-    With `latin_1`, content that is not UTF-8 is read as Latin-1, the traditional encoding of `.properties` files.
-    """
-    mark, encoding = encoding_of(content)
-    content = content[len(mark) :]
+def decode(content: bytes, *, keep_line_ends: bool = False) -> str:
+    """Decodes a file, and converts its line breaks to LF unless `keep_line_ends` is set. Raises InvalidDocument."""
     try:
-        text = content.decode(encoding)
+        text = _without_nul(content.decode(json.detect_encoding(content))).removeprefix("\ufeff")
     except UnicodeDecodeError as error:
-        line = _line_of(content[: error.start].decode(encoding, errors="replace"))
-        if encoding != "utf-8":
-            raise InvalidDocument(f"the file is not valid {encoding.upper()}", line) from None
-        text = content.decode("latin-1")
-        if not latin_1 or (found := re.search("[\x80-\x9f]", text)):
-            # Latin-1 has no printable characters from 0x80 to 0x9f, so such a byte suggests a Windows code page.
-            position = found.start() if latin_1 and found else error.start
-            raise InvalidDocument(
-                f"the byte 0x{content[position]:02x} is not UTF-8: save the file as UTF-8",
-                _line_of(text[:position]),
-            ) from None
-    if "\0" in text:
-        raise InvalidDocument(
-            "there is a NUL character: is this a text file?", _line_of(text[: text.index("\0")])
-        )
-    text = text.removeprefix("\ufeff")
+        raise _undecodable(error) from None
     return text if keep_line_ends else LINE_BREAK.sub("\n", text)
 
 
-def encoding_of(content: bytes) -> tuple[bytes, str]:
-    """Returns the byte-order mark of a file, and its encoding. It assumes that the first character is ASCII."""
-    for mark, encoding in _MARKS:
-        if content.startswith(mark):
-            return mark, encoding
-    # There is no byte-order mark. UTF-16 and UTF-32 pad an ASCII character with zero bytes, so the positions of the
-    # zeros in the first four bytes identify the encoding.
-    zeros = tuple(byte == 0 for byte in content[:4])
-    return b"", _ZEROS.get(zeros, _ZEROS.get(zeros[:2], "utf-8"))
+def lines(file: BinaryIO, length_max: int, start: bytes = b"") -> Iterator[str]:
+    """Decodes a file as `decode` does, but reads only as far as its lines are taken. Raises InvalidDocument.
+
+    `start` has the bytes that the caller has already read. A line must have fewer than `length_max` characters.
+    """
+    start += file.readline(io.DEFAULT_BUFFER_SIZE)
+    text = io.TextIOWrapper(io.BufferedReader(_Rejoined(start, file)), json.detect_encoding(start))
+    number = 1
+    try:
+        while line := text.readline(length_max):
+            if len(line) == length_max:
+                reason = f"the line is too long: keep it below {length_max:,} characters"
+                raise InvalidDocument(reason, number)
+            yield _without_nul(line, number)
+            number += 1
+    except UnicodeDecodeError as error:
+        raise _undecodable(error, number) from None
 
 
-def _line_of(text: str) -> int:
-    """Returns the number of the line in which a text ends, counting from 1."""
-    return len(LINE_BREAK.findall(text)) + 1
+def first_line(file: BinaryIO) -> str:
+    """Returns the first line of a file without its line break, such as a password. Raises InvalidDocument."""
+    return next(lines(file, FIRST_LINE_LENGTH_MAX), "").removesuffix("\n")
+
+
+class _Rejoined(io.RawIOBase):
+    """A stream of the bytes that were already read from a file, followed by the rest of the file."""
+
+    def __init__(self, start: bytes, rest: BinaryIO) -> None:
+        self._start = start
+        self._rest = rest
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]  # the only kind that it gets
+        # Unlike `read`, `readline` does not wait for the later lines of a pipe.
+        piece = self._start[: len(buffer)] or self._rest.readline(len(buffer))
+        buffer[: len(piece)], self._start = piece, self._start[len(piece) :]
+        return len(piece)
+
+
+def _without_nul(text: str, first: int = 1) -> str:
+    """Returns `text`, which begins in the line `first`. It refuses NUL, because binary data can be valid UTF-8."""
+    if "\0" in text:
+        line = first + len(LINE_BREAK.findall(text, 0, text.index("\0")))
+        raise InvalidDocument("there is a NUL character: save the file as text in UTF-8", line)
+    return text
+
+
+def _undecodable(error: UnicodeDecodeError, first: int = 1) -> InvalidDocument:
+    """Words the error of a decoder whose input begins in the line `first`.
+
+    The message shows no byte, because the file may hold a secret.
+    """
+    before = error.object[: error.start].decode(error.encoding, errors="replace")
+    return InvalidDocument(
+        f"the text is not {error.encoding.upper()}: save the file as UTF-8",
+        first + len(LINE_BREAK.findall(before)),
+    )

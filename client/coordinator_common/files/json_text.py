@@ -18,10 +18,8 @@ class _NoNumber(Exception):
 
 def as_utf8(content: bytes) -> bytes:
     """Converts JSON to UTF-8 without a byte-order mark, which msgspec requires. Raises InvalidDocument."""
-    # Content that begins with two ASCII characters is UTF-8 without a byte-order mark. Line ends need no conversion,
-    # because JSON treats them as white space.
-    start = content[:2]
-    return content if start.isascii() and 0 not in start else decode(content).encode()
+    # Line ends need no conversion, because JSON treats them as white space.
+    return content if json.detect_encoding(content) == "utf-8" else decode(content).encode()
 
 
 def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:

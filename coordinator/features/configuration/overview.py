@@ -21,8 +21,9 @@ from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.configuration.keys import ROOT, Place, faults_of, programs_of
+from coordinator_common.configuration.keys import FILES, ROOT, Place, faults_of, programs_of
 from coordinator_common.configuration.rollouts import NEXT
+from coordinator_common.configuration.text import InvalidDocument, decode
 
 CHECKING_S = 0.5
 """The time that one request may spend on parsing documents. The remaining documents are left to later requests."""
@@ -134,7 +135,7 @@ class Overview:
     ) -> str | None:
         """Returns why a document can't be parsed, "" if it can, or None if there is no time left to find out."""
         if not place.format:
-            return ""
+            return "" if place.name.startswith(FILES) else _error_in_value(kv.value)
         revision, error = self._errors.get(kv.key, (0, ""))
         if revision != kv.mod_revision:
             if asyncio.get_running_loop().time() >= until_s:
@@ -144,6 +145,15 @@ class Overview:
                 self._errors.clear()
             self._errors[kv.key] = kv.mod_revision, error
         return error
+
+
+def _error_in_value(content: bytes) -> str:
+    """Returns why a single value is not text, or an empty string."""
+    try:
+        decode(content, keep_line_ends=True)
+    except InvalidDocument as error:
+        return str(error)
+    return ""
 
 
 def _count(node: UserNode, prefix: str) -> int | None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from coordinator.errors import ConfigError
+from coordinator_common.configuration.text import InvalidDocument, decode
 
 SECTION = "Server"
 USER = "user_"
@@ -36,10 +37,11 @@ def read_passwords(path: str) -> dict[str, str]:
     They are the values of the `user_NAME` options in the section `Server`.
     """
     try:
-        content = Path(path).read_bytes().decode("utf-8-sig")
-    except (OSError, UnicodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
-        raise ConfigError(f"zookeeper_sasl_file: can't read {path}: {reason}") from None
+        content = decode(Path(path).read_bytes())
+    except OSError as error:
+        raise ConfigError(f"zookeeper_sasl_file: can't read {path}: {error.strerror}") from None
+    except InvalidDocument as error:
+        raise ConfigError(f"zookeeper_sasl_file: {path}: {error}") from None
     passwords = _Parser(path, content).passwords()
     if not passwords:
         raise ConfigError(

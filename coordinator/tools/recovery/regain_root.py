@@ -16,6 +16,7 @@ from coordinator.errors import ConfigError, NotYet
 from coordinator.server.regain_root import REPLY, REQUEST, Reply, Request, take
 from coordinator.settings.core import Limits
 from coordinator.state.accounts import ROOT
+from coordinator_common.configuration.text import InvalidDocument, first_line
 from coordinator_common.empty_arguments import Effect, Folder
 from coordinator_common.files import private
 from coordinator_common.printing import visible
@@ -76,9 +77,11 @@ def _read_password(user: str) -> str:
                 question, hide_input=True, confirmation_prompt=True, err=True
             )
         else:
-            password = sys.stdin.buffer.readline(size_max + 8).decode("utf-8-sig").rstrip("\r\n")
+            password = first_line(sys.stdin.buffer)
         if 0 < len(password.encode()) <= size_max and "\0" not in password:
             return password
+    except InvalidDocument as error:
+        raise ConfigError(f"standard input: {error}") from None
     except UnicodeError:
         pass
     raise ConfigError(f"a password has 1 to {size_text(size_max)} in UTF-8")

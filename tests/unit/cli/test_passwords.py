@@ -1,6 +1,7 @@
 """The password is the first line of a password file, without any byte order mark or line ending."""
 
 import io
+import os
 
 import click
 import pytest
@@ -15,5 +16,15 @@ def test_marks_and_line_ends_are_no_part_of_it(encoding, end):
 
 
 def test_an_error_shows_nothing_of_it():
-    with pytest.raises(click.UsageError, match=r"^the password is not UTF-8$"):
+    with pytest.raises(
+        click.UsageError,
+        match=r"^standard input: line 1: the text is not UTF-8: save the file as UTF-8$",
+    ):
         read_password(io.BytesIO(b"p\xe4ss"), "")
+
+
+def test_it_does_not_wait_for_the_end_of_a_pipe():
+    reading, writing = os.pipe()
+    with open(reading, "rb") as file, open(writing, "wb", buffering=0) as other_end:
+        other_end.write(b"a\n")
+        assert read_password(file, "") == "a"

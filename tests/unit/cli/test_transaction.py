@@ -113,9 +113,7 @@ def test_errors_name_the_wrong_part(text: str, complaint: str) -> None:
 
 
 def test_invalid_utf_8() -> None:
-    with pytest.raises(
-        TransactionError, match=r"^the transaction is not JSON: line 1: the byte 0xff is not UTF-8"
-    ):
+    with pytest.raises(TransactionError, match=r"^line 1: the text is not UTF-8"):
         parse(b'{"\xff": 1}')
 
 

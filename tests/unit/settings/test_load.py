@@ -181,7 +181,7 @@ def test_files_may_have_any_unicode_encoding(tmp_path, encoding):
 def test_a_file_in_another_encoding_is_refused_with_the_line(tmp_path):
     file = tmp_path / "c.toml"
     file.write_bytes('name = "x"\ndata_dir = "grün"\n'.encode("cp1252"))
-    with pytest.raises(ConfigError, match="not UTF-8, see line 2; save it as UTF-8"):
+    with pytest.raises(ConfigError, match="line 2: the text is not UTF-8: save the file as UTF-8"):
         load({}, {}, str(file))
 
 

@@ -1,5 +1,6 @@
 """Makes an edit in a stored document of any format, and checks with the programs' reader that nothing else changed."""
 
+import json
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -20,7 +21,7 @@ from coordinator_common.configuration.editing.lines import edit_env, edit_proper
 from coordinator_common.configuration.editing.trees import edit_json, edit_yaml
 from coordinator_common.configuration.names import Kind, steps_of
 from coordinator_common.configuration.profiles import directives_of
-from coordinator_common.configuration.text import LINE_BREAK, InvalidDocument, decode, encoding_of
+from coordinator_common.configuration.text import LINE_BREAK, InvalidDocument, decode
 from coordinator_common.configuration.values import Leaf, Properties, Written
 
 _HARMS_OTHERS = "other properties would change too, or it would be read as another value"
@@ -182,10 +183,7 @@ def gaps(properties: Properties) -> set[Path]:
 
 def _rewritten(format: str, content: bytes, part: int, edit: Edit) -> bytes:
     """Lets the format's editor work on text with LF line ends, and converts the result back."""
-    original = decode(content, latin_1=format == "properties", keep_line_ends=True)
-    mark, encoding = encoding_of(content)
-    if encoding == "utf-8" and not content.endswith(original.encode()):
-        encoding = "latin-1"
+    original = decode(content, keep_line_ends=True)
     text = LINE_BREAK.sub("\n", original)
     stored, old = _lines(original), _lines(text)
     new = _lines(_EDITORS[format](text, part, edit))
@@ -193,7 +191,8 @@ def _rewritten(format: str, content: bytes, part: int, edit: Edit) -> bytes:
     tail = _in_common(old[head:][::-1], new[head:][::-1])
     line_end = LINE_BREAK.search("".join(stored[head:])) or LINE_BREAK.search(original)
     middle = "".join(new[head : len(new) - tail]).replace("\n", line_end[0] if line_end else "\n")
-    return mark + "".join([*stored[:head], middle, *stored[len(stored) - tail :]]).encode(encoding)
+    edited = "".join([*stored[:head], middle, *stored[len(stored) - tail :]])
+    return edited.encode(json.detect_encoding(content))
 
 
 def _lines(text: str) -> list[str]:

@@ -43,7 +43,7 @@ def edit_properties(text: str, part: int, edit: Edit) -> str:
     if found is not None and edit.removes:
         sources[found] = ""
         return "".join(sources)
-    # Escapes of the form \uXXXX mean the same in UTF-8 and in Latin-1.
+    # Escapes of the form \uXXXX also suit programs that read `.properties` files as Latin-1.
     value = javaproperties.join_key_value("", edit.value or "", separator="")
     value = re.sub(r"\\(.)", lambda m: m[1] if m[1] in ":=#!" and m.start() else m[0], value)
     if found is None:

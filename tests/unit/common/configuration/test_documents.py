@@ -26,14 +26,14 @@ def test_files_of_all_editors_are_read_alike(format: str, encoding: str, line_en
     assert read_document(format, text.replace("\n", line_end).encode(encoding)) == clean
 
 
-def test_old_code_pages_are_read_or_named() -> None:
-    assert read_document("properties", "a=Zoë".encode("latin-1")) == [{"a": "Zoë"}]
+def test_old_code_pages_are_refused() -> None:
     for format, content in (
+        ("properties", "a=1\rb=Zoë".encode("latin-1")),
         ("yaml", "a: 1\nb: Zoë".encode("cp1252")),
         ("properties", "a=1\nb=“x”".encode("cp1252")),
         ("json", '{"a":\n"€"}'.encode("cp1252")),
     ):
-        with pytest.raises(InvalidDocument, match=r"^line 2: the byte 0x.. is not UTF-8"):
+        with pytest.raises(InvalidDocument, match=r"^line 2: the text is not UTF-8"):
             read_document(format, content)
 
 

@@ -15,6 +15,7 @@ from coordinator_common.configuration.editing.literals import typed
 from coordinator_common.configuration.editing.profiles import ProfileEditor
 from coordinator_common.configuration.keys import Place
 from coordinator_common.configuration.names import canonical
+from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import Written
 
 BLOCKS = {
@@ -184,8 +185,9 @@ def test_examples(format: str, before: str, edit: Edit, after: str) -> None:
     assert edited(format, before.encode(), edit).decode() == after
 
 
-def test_latin_1_stays() -> None:
-    assert edited("properties", b"a=\xe9\nb=1\n", Edit("b", "€")) == b"a=\xe9\nb=\\u20ac\n"
+def test_latin_1_is_not_edited() -> None:
+    with pytest.raises(InvalidDocument, match="line 1: the text is not UTF-8"):
+        edited("properties", b"a=\xe9\nb=1\n", Edit("b", "€"))
 
 
 @pytest.mark.parametrize(

@@ -215,7 +215,7 @@ async def test_tables_of_spreadsheets_are_imported_or_refused_by_line(rest):
         (b"key,value_base64\n/a,\n", "line 1: the columns are not"),
         (b"key,valeu\n/a,1\n", "line 1: the columns are not"),
         (b"key,value\n/a,1\n,2\n", "line 3: key"),
-        (b"key,value\n/a,\xe9\n", "line 2: the byte 0xe9"),
+        (b"key,value\n/a,\xe9\n", "line 2: the text is not UTF-8"),
     ):
         assert (await rest.ask("POST", "/import", body)).json["error"].startswith(error)
     assert (await rest.get("/export")).body == b'{"total":0,"prefix":""}\n'

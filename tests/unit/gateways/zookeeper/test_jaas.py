@@ -65,6 +65,6 @@ def test_whole_files(read, tmp_path):
         with pytest.raises(ConfigError, match="zookeeper_sasl_file"):
             read(content)
     with pytest.raises(ConfigError, match="not UTF-8"):
-        read(valid, "utf-16")
+        read(server('user_a="é";'), "latin-1")
     with pytest.raises(ConfigError, match="can't read"):
         read_passwords(str(tmp_path / "missing"))
