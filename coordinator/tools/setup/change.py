@@ -7,7 +7,8 @@ undone by whichever of these finds it first:
 - the systemd unit, before it starts the node, if the watcher was lost too, as in a power cut;
 - the next command.
 
-The watcher and the unit run a copy of this file, which therefore imports only the standard library.
+The watcher and the unit run a copy of this file, which therefore imports only the standard library. While a
+switch is undone, the unit runs that copy with the Python of the earlier release, so it must also work on Python 3.11.
 """
 
 import contextlib
