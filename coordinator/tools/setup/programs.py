@@ -5,6 +5,7 @@ All functions raise ConfigError.
 
 import json
 import os
+import pwd
 import re
 import subprocess
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from coordinator.errors import ConfigError
 HIDDEN_FROM_SERVICE = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """The folders that the unit's ProtectHome and PrivateTmp hide from the service."""
 
+_NOBODY = 65534
 _START = re.compile(r"^ExecStart=(.+?) serve\b", re.MULTILINE)
 _PYTHON = re.compile(r'"([^"\\%]+)" -P -m coordinator')
 _QUESTION = """
@@ -82,6 +84,40 @@ def check_visible(*paths: str) -> None:
             raise ConfigError(
                 f"the service may not read {path}: install Coordinator and its Python for all users, as below /opt"
             )
+
+
+def check_readable(python: Path, user: str) -> None:
+    """Raises ConfigError if the service, which runs as `user`, could not load Coordinator with this interpreter.
+
+    Root can run an installation that was made with a strict umask, so only a trial as that user shows the fault.
+    """
+    try:
+        account = pwd.getpwnam(user)
+        uid, gid, groups = account.pw_uid, account.pw_gid, os.getgrouplist(user, account.pw_gid)
+    except KeyError:
+        # The first installation creates the user only after all checks have passed.
+        uid, gid, groups = _NOBODY, _NOBODY, []
+    try:
+        done = subprocess.run(
+            [python, "-P", "-c", "import sys, coordinator.cli; print(sys.base_prefix)"],
+            user=uid,
+            group=gid,
+            extra_groups=groups,
+            cwd="/",
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+        )
+    except PermissionError:
+        done = None
+    if done is None or done.returncode:
+        raise ConfigError(
+            f"the service's user can't run Coordinator with {python}: install Coordinator and its Python for all "
+            "users, as below /opt and with `umask 022`"
+        )
+    # An environment made with `venv --copies` has no link to the Python whose library it uses.
+    check_visible(done.stdout.strip())
 
 
 def program_of(python: str) -> str:

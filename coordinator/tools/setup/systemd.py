@@ -227,6 +227,8 @@ class Service:
             python = programs.python_in(wanted[self.units_dir / UNIT].decode(errors="replace"))
             if python is not None and python.parent != Path(sys.executable).parent:
                 programs.examine(python, file)
+            if python is not None:
+                programs.check_readable(python, USER)
             member = checks.member_in(before)
             if before is not None:
                 checks.check_still_revoked(before, after)
@@ -359,6 +361,7 @@ class Service:
                 raise ConfigError(f"{file} has no ExecStart with `coordinator serve`")
             program = programs.program_of(str(python))
             release = programs.examine(python, self.settings_dir / SETTINGS)
+            programs.check_readable(python, USER)
             status = Members(settings).status() if change.running else None
             used = format_in(Path(settings.data_dir)) if status is None else status.format
             if used > release.format_max:

@@ -1,5 +1,6 @@
 """Tests what `coordinator systemd` refuses, keeps and rolls back. A folder stands in for the machine; no node runs."""
 
+import ast
 import os
 import pwd
 import shutil
@@ -22,7 +23,7 @@ from coordinator.settings.core import parse_cluster
 from coordinator.state.model import VERSION
 from coordinator.tools.certs.folder import CertificateFolder
 from coordinator.tools.recovery.cluster_setting import StaleSetting
-from coordinator.tools.setup import checks, folders, members, programs, systemd
+from coordinator.tools.setup import change, checks, folders, members, programs, systemd
 from coordinator_client.pb.cluster_pb2 import Member, MemberListResponse, StatusResponse
 from coordinator_common.certificates.revoked import identify_pem
 from tests.unit.tools.recovery.stage import write_snapshot
@@ -47,6 +48,7 @@ class Machine:
             ("_systemctl", self.systemctl),
         ):
             patch.setattr(systemd, name, value)
+        patch.setattr(programs, "check_readable", lambda python, user: None)
         patch.setattr(os, "fsync", lambda _: None)
         patch.setattr(folders, "STATE_DIR", str(top))
         patch.setattr(members, "PAUSE_S", 0)
@@ -307,6 +309,21 @@ def test_an_installation_says_what_it_knows_and_which_settings_it_refuses(tmp_pa
         ConfigError, match="refuses the settings: there is no setting of_the_future"
     ):
         programs.examine(Path(sys.executable), file)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can run a program as another user")
+@pytest.mark.parametrize("user", ["nobody", "not-yet-created"])
+def test_a_python_that_only_root_can_run_is_refused(tmp_path, user):
+    tmp_path.chmod(0o700)
+    (python := tmp_path / "python").write_text("#!/bin/sh\necho /opt/python\n")
+    python.chmod(0o755)
+    programs.check_readable(python, "root")
+    with pytest.raises(ConfigError, match="with `umask 022`"):
+        programs.check_readable(python, user)
+
+
+def test_the_python_of_the_last_release_can_parse_the_program_that_undoes_a_switch():
+    ast.parse(Path(change.__file__).read_text(), feature_version=(3, 11))
 
 
 FOUR = ",".join(f"n{n}=127.0.0.{n}:2380" for n in (1, 2, 3, 4))
