@@ -228,8 +228,8 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
             id=str(example[0]),
         )
         for example in find_examples(BLOCKS)
-        # tests/cluster/test_deployment.py and tests/kubernetes/ run these.
-        if not {"ssh", "kubernetes"} & example[0].words.keys()
+        # tests/cluster/test_deployment.py, tests/kubernetes/ and tests/systemd/ run these.
+        if not {"ssh", "kubernetes", "server"} & example[0].words.keys()
     ],
 )
 @pytest.mark.ci

@@ -13,7 +13,17 @@ from scripts.reference import MARK
 
 FENCE = re.compile(r"^(?P<indent> *)(?P<marks>`{3,})(?P<words>[^`]*)$")
 RUNNABLE = ("sh", "python")
-OF_EXAMPLES = ("checkout", "kubernetes", "machines", "needs", "own-cluster", "slow", "ssh", "until")
+OF_EXAMPLES = (
+    "checkout",
+    "kubernetes",
+    "machines",
+    "needs",
+    "own-cluster",
+    "server",
+    "slow",
+    "ssh",
+    "until",
+)
 """Words of the first block, which apply to the whole example."""
 OF_STEPS = ("background", "continued", "each", "file", "from", "password", "wait")
 """Words that apply to their own block."""

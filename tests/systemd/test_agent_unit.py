@@ -35,8 +35,8 @@ def wait(guest: Guest, command: str, text: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def guest(tmp_path_factory):
-    with booted(tmp_path_factory.mktemp("guest"), {}) as guest:
+def guest(image, tmp_path_factory):
+    with booted(image, tmp_path_factory.mktemp("guest")) as guest:
         guest.run("""
             useradd --system --user-group consul
             install -d -o consul -g consul -m 750 /opt/consul /etc/consul.d

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from coordinator.state.model import VERSION
 from tests.cluster.simulated_operator import script_and_output
 from tests.support.manual_blocks import assert_matches
-from tests.systemd.guest import CURRENT, EARLIER, NETWORK, Guest, booted
+from tests.systemd.guest import NETWORK, Guest, booted
+from tests.systemd.image import CURRENT, PREVIOUS, PREVIOUS_VERSION, PYTHON
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(5400)]
 
@@ -22,8 +22,8 @@ SWITCH = f"{N1} {CURRENT}/bin/coordinator systemd switch"
 
 
 @pytest.fixture(scope="module")
-def guest(tmp_path_factory):
-    with booted(tmp_path_factory.mktemp("guest"), EARLIER) as guest:
+def guest(image, tmp_path_factory):
+    with booted(image, tmp_path_factory.mktemp("guest")) as guest:
         guest.run(NETWORK)
         yield guest
 
@@ -40,6 +40,7 @@ def logs(guest):
 
 def follow(guest: Guest, *headings: str) -> None:
     script, expected = script_and_output(*headings)
+    expected = expected.replace("version PREVIOUS", f"version {PREVIOUS_VERSION}")
     assert_matches(guest.run(script), expected)
 
 
@@ -174,38 +175,93 @@ def test_a_reload_renews_the_certificate_and_ends_no_process(guest):
     assert guest.run(PROCESS) == process
 
 
-def test_an_upgrade_and_the_way_back(guest):
-    """Upgrades from the first release.
+def test_an_upgrade_to_another_python_and_the_way_back(guest):
+    """Upgrades a cluster that the last release has set up on Debian's Python."""
+    old, new = "/usr/bin/python3.11", f"{PYTHON}/bin/python3.15"
+    coordctl = f"{PREVIOUS}/bin/coordctl --timeout 60"
 
-    That release has no `init` and no TLS, so the cluster is a single node that serves only its own machine.
-    """
+    def pythons() -> list[str]:
+        """Returns the interpreter of each node, and checks that its machine's commands have the same one."""
+        node = "/proc/$(systemctl show --value -p MainPID coordinator)/exe"
+        links = "$(dirname $(readlink /usr/local/bin/{coordinator,coordctl}) | sed s,$,/python,)"
+        each = f"for n in 1 2 3; do ssh root@10.0.0.$n 'realpath {node} {links} | uniq'; done"
+        return guest.run(each).split()
+
+    guest.run(f"""
+        rm -rf setup .config/coordinator
+        for n in 1 2 3; do new_machine $n; done
+        {PREVIOUS}/bin/coordinator init 10.0.0.1 10.0.0.2 10.0.0.3
+        for n in 1 2 3; do
+            ssh root@10.0.0.$n ln -sf {PREVIOUS}/bin/{{coordinator,coordctl}} /usr/local/bin
+            tar -cC setup/n$n . | ssh root@10.0.0.$n coordinator systemd install -
+        done
+        {coordctl} context set production --context setup/admin
+        {coordctl} context use production
+    """)
+    guest.run(f"{coordctl} put /written/old ''")
+
+    # The new version fails only when it starts. The unit then runs the new change.py on the old Python.
+    obstacle = "/etc/systemd/system/coordinator.service.d/obstacle.conf"
+    guest.run(f"""
+        printf '%s\\n' [Service] 'ExecStartPre=grep -q {PREVIOUS} /etc/systemd/system/coordinator.service' |
+            {N1} 'cat >{obstacle}'
+    """)
+    assert "earlier files are put back" in guest.run(SWITCH, code=1)
+    guest.run(f"{N1} 'systemctl is-active coordinator && rm {obstacle} && systemctl daemon-reload'")
+    assert pythons() == [old, old, old]
+    wait_voters(guest)
+
+    follow(guest, "Upgrade to a new version")
+    assert pythons() == [new, new, new]
+    guest.run(f"{coordctl} put /written/new ''")
+    follow(guest, "Go back to the old version")
+    assert pythons() == [new, old, new]
+    # While n3 is down, a write needs the node that went back.
+    guest.run("""
+        ssh root@10.0.0.3 systemctl stop coordinator
+        coordctl put /written/mixed ''
+        ssh root@10.0.0.3 systemctl start coordinator
+    """)
+    wait_voters(guest)
+    guest.run(SWITCH.replace(N1, "ssh root@10.0.0.2"))
+    follow(guest, "Finalize the upgrade")
+    assert pythons() == [new, new, new]
+    assert keys(guest) == {"old", "new", "mixed"}
+
+
+def test_a_python_that_the_service_cannot_read_changes_nothing(guest):
     guest.run(f"""
         for n in 2 3; do power_cut $n; done
         new_machine 1
+        coordinator init --dir hidden 10.0.0.1
         {N1} 'set -e
-            ln -sf {EARLIER["8f49266"]}/bin/coordinator /usr/local/bin
-            useradd --system --user-group coordinator
-            mkdir /etc/coordinator
-            echo data_dir = \\"/var/lib/coordinator/data\\" >/etc/coordinator/coordinator.toml
-            cd /etc/systemd/system
-            cp {CURRENT}/source/coordinator/tools/setup/coordinator.service .
-            sed -i s/Type=notify/Type=exec/ coordinator.service
-            systemctl daemon-reload
-            systemctl start coordinator
-            sed -i s/Type=exec/Type=notify/ coordinator.service'
+            mkdir /home/python
+            mount --bind {PYTHON} /home/python
+            for kind in symlinks copies; do
+                /home/python/bin/python3 -m venv --without-pip --$kind /opt/$kind
+                rm -r /opt/$kind/lib
+                ln -s {CURRENT}/lib /opt/$kind
+            done'
     """)
-    coordctl = f"{N1} COORDINATOR_CONTEXTS=/none {CURRENT}/bin/coordctl --timeout 60"
-    guest.run(f"{coordctl} put /written/old 1")
-    assert f"from {CURRENT}" in guest.run(SWITCH)
-    guest.run(f"{coordctl} put /written/new 2")
-    for path in EARLIER.values():
-        assert f"from {path}" in guest.run(f"{SWITCH} {path}")
-        # SIGHUP would kill these versions.
-        process = guest.run(PROCESS)
-        guest.run(f"{N1} systemctl reload coordinator")
-        assert path in guest.run(f"{N1} systemctl status -l -n0 coordinator")
-        assert guest.run(PROCESS) == process
-    guest.run(SWITCH)
-    assert f"format {VERSION}" in guest.run(f"{coordctl} upgrade finalize")
-    assert f"format {VERSION}" in guest.run(f"{SWITCH} {EARLIER['12f9a23']}", code=2)
-    assert len(json.loads(guest.run(f"{coordctl} get /written/ --prefix -o json"))["kvs"]) == 2
+    install = f"tar -cC hidden/n1 . | {N1} {{}}/bin/python -m coordinator systemd install -"
+
+    def check_refused(command: str) -> None:
+        for venv in ("/opt/symlinks", "/opt/copies"):
+            assert "may not read /home/python" in guest.run(command.format(venv), code=2)
+        for folder in (PYTHON, f"{CURRENT}/lib"):
+            guest.run(f"{N1} chmod 700 {folder}")
+            assert "with `umask 022`" in guest.run(command.format(CURRENT), code=2)
+            guest.run(f"{N1} chmod 755 {folder}")
+
+    check_refused(install)
+    guest.run(f"{N1} '! id coordinator && ! test -e /etc/coordinator'")
+    guest.run(install.format(CURRENT))
+    before = guest.run(FILES), guest.run(PROCESS)
+    check_refused(f"{SWITCH} {{}}")
+    assert (guest.run(FILES), guest.run(PROCESS)) == before
+
+
+def test_the_manuals_python_trusts_the_authorities_of_the_system(guest):
+    show = "import ssl; print(ssl.get_default_verify_paths().cafile)"
+    found = guest.run(f"realpath $({CURRENT}/bin/python -c '{show}')")
+    assert found == "/etc/ssl/certs/ca-certificates.crt\n"
