@@ -31,3 +31,9 @@ def test_services_are_listed_once_in_order() -> None:
     )
     listed = [service.name for service in answer.list_services_response.service]
     assert listed == ["a", "b", reflection.NAME]
+
+
+def test_an_error_has_the_request_that_it_answers() -> None:
+    asked = pb.ServerReflectionRequest(file_by_filename="missing.proto")
+    answer = Reflection([]).answer(asked)
+    assert answer.error_response.error_code == 5 and answer.original_request == asked
