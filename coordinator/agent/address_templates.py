@@ -92,7 +92,7 @@ def _source(words: list[str], found: list[Assigned]) -> list[Assigned] | str:
         case ["GetDefaultInterfaces"]:
             return [each for each in found if each.default]
         case ["GetPrivateInterfaces" | "GetPublicInterfaces" as name]:
-            usable = [each for each in found if each.flags & FLAGS["up"] and _forwardable(each)]
+            usable = [each for each in found if "up" in each.flags and _forwardable(each)]
             choice = "include" if "Private" in name else "exclude"
             return _step([choice, "rfc", "6890"], _sorted("default,type,size", usable))
         case ["GetPrivateIP" | "GetPublicIP" | "GetPrivateIPs" | "GetPublicIPs" as name]:
@@ -151,9 +151,9 @@ def _test(selector: str, wanted: str) -> Test:
         case "flag" | "flags":
             # As in Consul, an address matches if its interface has all the named flags, or if the address is of any of
             # the named kinds.
-            mask = sum({FLAGS[each] for each in choices if each not in _KINDS})
+            flags = {FLAGS[each] for each in choices if each not in _KINDS}
             kinds = [_KINDS[each] for each in choices if each in _KINDS]
-            return lambda each: (mask and each.flags & mask == mask) or any(k(each) for k in kinds)
+            return lambda each: (flags and flags <= each.flags) or any(k(each) for k in kinds)
     raise ValueError
 
 

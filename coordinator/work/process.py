@@ -12,6 +12,7 @@ from importlib import import_module
 from typing import get_type_hints
 
 import msgspec
+import psutil
 from msgspec.msgpack import decode, encode
 
 from coordinator.errors import RequestError
@@ -38,12 +39,7 @@ def answer(job: Job) -> Answer:
 
 def resident_bytes() -> int:
     """Returns the resident memory of this process."""
-    try:
-        # Prefer /proc, because on Linux `ru_maxrss` includes the size of the node that has started the process.
-        with open("/proc/self/statm", "rb") as figures:
-            return int(figures.read().split()[1]) * resource.getpagesize()
-    except OSError:
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return psutil.Process().memory_info().rss
 
 
 def main() -> None:

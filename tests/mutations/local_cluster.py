@@ -8,10 +8,10 @@ def of(name: str, old: str, new: str) -> Mutation:
     return Mutation(name, file, old, new, "tests/unit/tools/localcluster/test_launch.py")
 
 
-TOKEN = 'f"--cluster-token={token}" in _ps(pid, "command").split()'
+TOKEN = 'f"--cluster-token={token}" in psutil.Process(pid).cmdline()'
 
 MUTATIONS = [
-    of("a-local-node-is-found-in-any-time-zone", TOKEN, "False"),
+    of("a-local-node-is-found-by-its-token", TOKEN, "False"),
     of("a-reused-pid-is-no-local-node", TOKEN, "True"),
-    of("a-failure-of-ps-is-no-end", "if not _exists(pid):", "if True:"),
+    of("a-zombie-is-no-local-node", "process.status() not in _EXITED", "True"),
 ]

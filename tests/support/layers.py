@@ -85,7 +85,7 @@ PACKAGES = {
         "errors settings.core state",
         "msgspec structlog coordinator_common.quota_keys coordinator_common.diagnosis.facts",
     ),
-    "work": allow("errors thresholds metrics.measures", "msgspec structlog"),
+    "work": allow("errors thresholds metrics.measures", "msgspec psutil structlog"),
     "schemas": allow(
         "errors state.accounts state.commands state.schemas work",
         "msgspec coordinator_common.configuration",
@@ -265,7 +265,7 @@ PACKAGES = {
         "errors access.browsers catalog checks gateways.consul gateways.dns plugins.interface naming "
         "net.datagrams net.http.listener.server_log net.outbound server.logs server.readiness settings.core "
         "work.process",
-        "aiohttp click msgspec structlog yarl coordinator_common coordinator_client.errors",
+        "aiohttp click msgspec psutil structlog yarl coordinator_common coordinator_client.errors",
     ),
     "tools": allow("", ""),
     "tools.certs": allow(
@@ -278,7 +278,7 @@ PACKAGES = {
     ),
     "tools.localcluster": allow(
         "errors certificates consensus.file_names tools.certs server.gateways settings",
-        "click grpc coordinator_client.pb coordinator_common.files.private "
+        "click grpc psutil coordinator_client.pb coordinator_common.files.private "
         "coordinator_common.standard_streams coordinator_common.certificates.tls coordinator_common.empty_arguments",
     ),
     "certificates": allow(

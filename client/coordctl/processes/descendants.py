@@ -1,4 +1,8 @@
-"""Finds and signals the processes that a command has started: its descendants on Linux, else its process group."""
+"""Finds and signals the processes that a command has started: its descendants on Linux, else its process group.
+
+This module reads /proc itself, because the keeper imports it and runs without site-packages. Besides, psutil reports
+neither a process's group and session, nor its start on a clock that is never set.
+"""
 
 import contextlib
 import ctypes

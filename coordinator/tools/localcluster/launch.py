@@ -3,10 +3,11 @@
 The system reuses pids. So each pid is stored together with the start time of its process. A running process counts as
 the stored one only if both its pid and its start time match.
 
-Without /proc, as on macOS, the start time comes from `ps`, whose output changes with the time zone and the language. So
-on such systems, a process also counts as the same if its command line has this cluster's random `--cluster-token`.
+The reported start time can change when the clock is set, and release 0.8.0 has stored it in another form. So a
+process also counts as the same if its command line has this cluster's random `--cluster-token`.
 """
 
+import contextlib
 import os
 import signal
 import subprocess
@@ -15,13 +16,14 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+import psutil
+
 from coordinator.tools.localcluster import certificates
 from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
 
 END_TIMEOUT_S = 10.0
 POLL_S = 0.02
-PS_ATTEMPTS = 3
-PROC = Path("/proc")
+_EXITED = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
 
 Process = tuple[int, str] | tuple[int, str, str]
 """Identifies a process by its pid, its start time and optionally its `--cluster-token`; see `is_running`."""
@@ -94,15 +96,16 @@ def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
 
 def identity(pid: int) -> str:
     """Returns a process's start time, which tells apart processes with the same pid, or "" if it has exited."""
-    fields = _stat(pid)
-    if fields is not None:
-        return "" if fields[0] in "ZX" and not _has_threads(pid) else fields[19]
-    shown = _ps(pid, "lstart")
-    return "" if _ps(pid, "stat").startswith("Z") else shown
+    with contextlib.suppress(psutil.Error):
+        process = psutil.Process(pid)
+        # A process whose main thread has exited keeps its ports and files open while it has other threads.
+        if process.status() not in _EXITED or process.num_threads() > 1:
+            return str(process.create_time())
+    return ""
 
 
 def is_running(pid: int, started: str, token: str = "") -> bool:
-    """Returns whether a node's process is running. Raises ClusterError.
+    """Returns whether a node's process is running.
 
     `started` is the `identity` that was recorded at the node's start, and `token` is the cluster's token.
     """
@@ -112,65 +115,15 @@ def is_running(pid: int, started: str, token: str = "") -> bool:
         return False
     if not (found := identity(pid)):
         return False
-    return found == started or f"--cluster-token={token}" in _ps(pid, "command").split()
+    with contextlib.suppress(psutil.Error):
+        return found == started or f"--cluster-token={token}" in psutil.Process(pid).cmdline()
+    return False
 
 
 def is_paused(pid: int) -> bool:
-    fields = _stat(pid)
-    return (fields[0] if fields is not None else _ps(pid, "stat")[:1]) == "T"
-
-
-def _stat(pid: int) -> list[str] | None:
-    """Returns the fields of Linux' /proc/PID/stat from `state` on (man 5 proc); None if there is no such file."""
-    try:
-        # The command's name precedes these fields, in parentheses, and may contain any character.
-        return (PROC / f"{pid}/stat").read_text().rpartition(")")[2].split()
-    except OSError:
-        return None
-
-
-def _has_threads(pid: int) -> bool:
-    """Returns whether a process still has threads besides its main thread. They keep its ports and files open."""
-    try:
-        return len(os.listdir(PROC / f"{pid}/task")) > 1
-    except OSError:
-        return False
-
-
-def _ps(pid: int, column: str) -> str:
-    """Returns a column of `ps` for a process. Raises ClusterError.
-
-    Returns an empty string if the process is gone, or if the system has /proc, which makes `ps` unnecessary.
-    """
-    if (PROC / "self/stat").exists():
-        return ""
-    command = ["ps", "-ww", "-o", f"{column}=", "-p", str(pid)]
-    for _ in range(PS_ATTEMPTS):
-        try:
-            # Run `ps` in a new session, so that Ctrl-C does not reach it. Ctrl-C can still kill it in the moment before
-            # it enters that session; the loop then runs it again.
-            done = subprocess.run(
-                command, capture_output=True, errors="replace", check=False, start_new_session=True
-            )
-            if done.returncode == 0 and (shown := done.stdout.strip()):
-                return shown
-            failure = done.stderr.strip() or f"exit code {done.returncode}"
-        except OSError as error:
-            failure = str(error)
-        if not _exists(pid):
-            return ""
-        time.sleep(POLL_S)
-    raise ClusterError(
-        f"can't tell whether process {pid} runs: make sure that `ps` works, and try again ({failure})"
-    )
-
-
-def _exists(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except OSError as error:
-        return not isinstance(error, ProcessLookupError)
-    return True
+    with contextlib.suppress(psutil.Error):
+        return psutil.Process(pid).status() == psutil.STATUS_STOPPED
+    return False
 
 
 def send(pid: int, number: signal.Signals) -> None:

@@ -1,25 +1,26 @@
 """Address templates, on a host with several interfaces."""
 
+import sys
 from ipaddress import ip_interface
 
 import pytest
 
 from coordinator.agent import addresses
 from coordinator.agent.address_templates import evaluate
-from coordinator.agent.interfaces import Assigned
+from coordinator.agent.interfaces import Assigned, assigned
 from coordinator.errors import ConfigError, NotYet
 
 HOST = [
-    Assigned(name, ip_interface(address), flags, name == "eth0")
+    Assigned(name, ip_interface(address), frozenset(flags.split()), name == "eth0")
     for name, address, flags in (
-        ("lo", "127.0.0.1/8", 0x9),
-        ("lo", "::1/128", 0x9),
-        ("docker0", "172.17.0.1/16", 0x3),
-        ("veth0a", "10.9.0.1/8", 0x2),
-        ("eth0", "fe80::1/64", 0x3),
-        ("eth0", "fd00::5/64", 0x3),
-        ("eth0", "10.0.0.5/24", 0x3),
-        ("eth1", "93.184.0.5/24", 0x3),
+        ("lo", "127.0.0.1/8", "up loopback"),
+        ("lo", "::1/128", "up loopback"),
+        ("docker0", "172.17.0.1/16", "up broadcast"),
+        ("veth0a", "10.9.0.1/8", "broadcast"),
+        ("eth0", "fe80::1/64", "up broadcast"),
+        ("eth0", "fd00::5/64", "up broadcast"),
+        ("eth0", "10.0.0.5/24", "up broadcast"),
+        ("eth1", "93.184.0.5/24", "up broadcast"),
     )
 ]
 ALL, FIRST = "GetAllInterfaces |", '| attr "address"'
@@ -77,3 +78,10 @@ async def test_further_addresses_are_published(agent, consul):
     async with agent.running():
         tagged = (await consul.get("catalog/node/db1")).json["Node"]["TaggedAddresses"]
     assert (tagged["lan"], tagged["wan"], tagged["lan_ipv6"]) == ("127.0.0.7", "127.0.0.1", "::1")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="templates need Linux")
+def test_the_loopback_interface_of_this_host_comes_first():
+    first = assigned()[0]
+    assert (first.name, str(first.address), first.default) == ("lo", "127.0.0.1/8", False)
+    assert {"up", "loopback"} <= first.flags
