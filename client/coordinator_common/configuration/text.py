@@ -8,6 +8,7 @@ import io
 import json
 import re
 from collections.abc import Iterator
+from encodings import utf_8_sig, utf_16_be, utf_16_le  # noqa: F401  Background work must not import them.
 from typing import BinaryIO
 
 LINE_BREAK = re.compile("\r\n|\r|\n")
