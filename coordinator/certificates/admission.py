@@ -29,6 +29,7 @@ from coordinator_common.certificates.chains import (
 from coordinator_common.certificates.x509 import Certificate, parse
 
 UNKNOWN = "the authority of its resumed session is not known"
+UNREADABLE = "its certificates can't be read, and must be issued again"
 CACHED_BYTES_MAX = 4_096
 """Larger certificates are parsed anew each time, so that clients can't make the cache large."""
 _DATE_ERRORS = (9, 10)
@@ -146,8 +147,8 @@ class Admission:
                     above = self._extended_by_peer(above, sent)
                 if refusal := self._revocation(above):
                     return refusal
-        except ValueError:
-            return "its certificates can't be read" if resumed or self.has_revocations else ""
+        except ValueError as error:
+            return f"{UNREADABLE}: {error}" if resumed or self.has_revocations else ""
         if new:
             self._note_use(issuers, connection)
         return ""
@@ -168,7 +169,7 @@ class Admission:
         key usage too.
         """
         if not shown:
-            return "its certificates can't be read"
+            return UNREADABLE
         authorities = self._authorities
         if self.has_revocations:
             # Every certificate is checked, so that a peer can't hide a revoked one behind others.

@@ -1,7 +1,6 @@
 """Reads a node's certificate, private key and CA certificates into memory."""
 
 import codecs
-import contextlib
 import ssl
 from collections.abc import Sequence
 from dataclasses import replace
@@ -13,7 +12,7 @@ from coordinator.certificates.validity import is_signed_by
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.chains import Authorities
 from coordinator_common.certificates.reloading import Certificates
-from coordinator_common.certificates.x509 import Certificate, Purpose, first_value, parse_pem
+from coordinator_common.certificates.x509 import Certificate, Purpose, parse_pem
 
 SIGNATURES_CACHED_MAX = 256
 
@@ -68,8 +67,7 @@ def _is_issued_by(
     """Returns whether `issuer` has signed a certificate.
 
     If both come from the node's own files (`installed`), it is enough that the certificate names the issuer's key
-    identifier. With this shortcut, most nodes never load the package `cryptography`. In all other cases, the signature
-    is verified.
+    identifier. In all other cases, the signature is verified.
     """
     named = certificate.issuer_key_id
     is_named = named == issuer.key_id if named else certificate == issuer
@@ -80,12 +78,7 @@ def _is_issued_by(
 
 @lru_cache(SIGNATURES_CACHED_MAX)
 def _is_signed_by(certificate: Certificate, issuer: Certificate) -> bool:
-    from cryptography import x509
-
-    with contextlib.suppress(ValueError, x509.InvalidVersion):
-        both = (first_value(each.der) for each in (certificate, issuer))
-        return is_signed_by(*map(x509.load_der_x509_certificate, both))
-    return False
+    return is_signed_by(certificate.loaded, issuer.loaded)
 
 
 def read_file(file: Path) -> bytes:

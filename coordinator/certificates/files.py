@@ -25,7 +25,7 @@ from coordinator.certificates.validity import (
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.chains import spell_time
 from coordinator_common.certificates.reloading import Reloads, is_half_written, readable_authorities
-from coordinator_common.certificates.x509 import Purpose
+from coordinator_common.certificates.x509 import Purpose, fault_of_pem
 
 log = structlog.get_logger()
 
@@ -222,6 +222,17 @@ class Renewable[T]:
                 log.warning("new TLS connections will fail", file=file, reason=validity.fault)
         if ignored := ignored_content(contents):
             log.warning("a part of the file of authorities is ignored", reason=ignored)
+        for path, pem in (
+            (contents.certificate_file, contents.certificate_pem),
+            (contents.authorities_file, contents.authorities_pem),
+        ):
+            if fault := fault_of_pem(pem):
+                log.warning(
+                    "a certificate can't be read, so its expiry is not watched, and peers refuse it once they know "
+                    "any revocation: have it issued again",
+                    file=str(path),
+                    reason=fault,
+                )
         if host := self._of_own.missing_host:
             log.warning(
                 "the certificate does not name this node's address, so clients that connect to it will refuse it: "

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,8 +16,8 @@ from coordinator.errors import ConfigError
 from coordinator_common.certificates.x509 import (
     Certificate,
     Name,
-    first_value,
-    parse_name,
+    comparable,
+    fault_of_pem,
     parse_pem,
 )
 
@@ -39,7 +38,7 @@ class Revocations:
     def __init__(self, lists: Iterable[x509.CertificateRevocationList] = ()) -> None:
         self._serials: dict[Name, set[int]] = {}
         for each in lists:
-            serials = self._serials.setdefault(parse_name(each.issuer.public_bytes()), set())
+            serials = self._serials.setdefault(comparable(each.issuer), set())
             serials.update(entry.serial_number for entry in each)
 
     def include(self, certificate: Certificate) -> bool:
@@ -89,10 +88,7 @@ def readable_revocations(content: bytes, authorities: Path) -> tuple[Revocations
         return Revocations(), ""
     from cryptography import x509  # slow to import
 
-    issuers, lists, fault = [], [], ""
-    for each in parse_pem(content):
-        with suppress(ValueError, x509.InvalidVersion):
-            issuers.append(x509.load_der_x509_certificate(first_value(each.der)))
+    issuers, lists, fault = [each.loaded for each in parse_pem(content)], [], ""
     for block in found:
         try:
             # A truncated list has no END line, so its block extends to the end of the next list.
@@ -102,6 +98,8 @@ def readable_revocations(content: bytes, authorities: Path) -> tuple[Revocations
             else:
                 name = listed.issuer.rfc4514_string()
                 fault = f"{authorities} has a revocation list of {name}, but not this authority"
+                if unreadable := fault_of_pem(content):
+                    fault += f"; it may be the unreadable {unreadable}"
             if block.count(b"-----BEGIN") > 1:
                 raise ValueError("one of them is truncated")
         except (ValueError, x509.InvalidVersion) as error:
@@ -111,7 +109,7 @@ def readable_revocations(content: bytes, authorities: Path) -> tuple[Revocations
 
 def has_signed(issuer: x509.Certificate, listed: x509.CertificateRevocationList) -> bool:
     """Returns whether the CA `issuer` has signed the CRL `listed`."""
-    if parse_name(issuer.subject.public_bytes()) != parse_name(listed.issuer.public_bytes()):
+    if comparable(issuer.subject) != comparable(listed.issuer):
         return False
     try:
         return listed.is_signature_valid(issuer.public_key())  # type: ignore[arg-type] # TypeError is caught

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from coordinator_common.certificates.chains import Authorities, Chain, as_sent
 from coordinator_common.certificates.revoked import is_revocable_issuer
-from coordinator_common.certificates.x509 import Certificate, parse, parse_name
+from coordinator_common.certificates.x509 import Certificate, comparable, parse
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -137,8 +137,7 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     # Avoid `verify_directly_issued_by` where possible: unlike OpenSSL, it requires that the issuer's name is encoded
     # identically in both certificates.
     with contextlib.suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        issuer, subject = certificate.issuer.public_bytes(), authority.subject.public_bytes()
-        if parse_name(issuer) != parse_name(subject):
+        if comparable(certificate.issuer) != comparable(authority.subject):
             return False
         key, digest = authority.public_key(), certificate.signature_hash_algorithm
         signed = certificate.signature, certificate.tbs_certificate_bytes

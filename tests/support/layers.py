@@ -402,6 +402,7 @@ CLIENT_PACKAGES = {
     "coordinator_common.configuration": allow(
         SHARED, "dotenv javaproperties jsonschema_rs msgspec tomlkit yaml"
     ),
+    "coordinator_common.certificates.x509": allow("coordinator_common.lazy", "cryptography"),
     "coordinator_common.diagnosis": allow("coordinator_common.diagnosis", "msgspec"),
     "coordinator_common.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),
     "coordinator_common.flags": allow(

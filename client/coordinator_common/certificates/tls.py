@@ -22,7 +22,7 @@ from coordinator_common.certificates.reloading import (
     is_half_written,
     readable_authorities,
 )
-from coordinator_common.certificates.x509 import parse_pem
+from coordinator_common.certificates.x509 import load_library, parse_pem
 from coordinator_common.grpc_options import CHANNEL_OPTIONS
 from coordinator_common.logs import log as _log
 from coordinator_common.tls_settings import VARIABLES, File, Tls
@@ -54,6 +54,8 @@ class CurrentContext:
     def __init__(self, tls: Tls) -> None:
         """Raises InvalidArgument if a file can't be used."""
         self._tls = tls
+        if tls.ca_file is not None or tls.cert_file is not None:
+            load_library()  # Reloads and the explanations of faults read these files in the background.
         reloads = Reloads((tls.ca_file, tls.cert_file, tls.key_file))
         self._loaded = _Loaded(reloads, _read_files(tls), _make_context(tls))
 

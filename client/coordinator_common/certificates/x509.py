@@ -1,41 +1,35 @@
-"""Reads the fields of X.509 certificates (RFC 5280, section 4.1), without checking their signatures.
+"""Reads the fields of X.509 certificates with the package `cryptography`, without checking their signatures.
 
-This parser exists because `ssl` describes only a peer's own certificate, and not the rest of its chain. The package
-`cryptography` could read all of them, but the client library doesn't depend on it, and it would cost a node about 10
-MiB of memory.
+The package costs about 10 MiB of memory, so it is imported when the first certificate is read. It is stricter than
+OpenSSL, so a certificate may work in handshakes and still be unreadable here.
 """
 
 import base64
 import contextlib
 import hashlib
 import re
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import Literal
+import warnings
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Literal
 
+from coordinator_common import lazy
+
+if TYPE_CHECKING:
+    from cryptography import exceptions, x509
+else:
+    exceptions, x509 = lazy.Module("cryptography.exceptions"), lazy.Module("cryptography.x509")
+
+type Loaded = x509.Certificate
+"""An alias is evaluated late, so a field of this type does not import the package."""
 Purpose = Literal["server", "client"]
-Name = tuple[tuple[bytes, str], ...]
+Name = tuple[tuple[str, str], ...]
 """The attributes of a subject or issuer. Their encoding, case and extra spaces are ignored in comparisons."""
 
 _PEM = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")
-_INTEGER, _UTC_TIME, _SEQUENCE, _VERSION, _EXTENSIONS = 0x02, 0x17, 0x30, 0xA0, 0xA3
-_ENCODINGS = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
-_COMMON_NAME, _BASIC_CONSTRAINTS = b"\x55\x04\x03", b"\x55\x1d\x13"
-_KEY_USAGE, _EXTENDED_KEY_USAGE = b"\x55\x1d\x0f", b"\x55\x1d\x25"
-_KEY_ID, _ISSUER_KEY_ID = b"\x55\x1d\x0e", b"\x55\x1d\x23"
-_ALTERNATIVE_NAMES = b"\x55\x1d\x11"
-_KEY_IDENTIFIER, _DNS_NAME, _IP_ADDRESS = 0x80, 0x82, 0x87
-_PURPOSES: dict[Purpose, tuple[bytes, int]] = {
-    "server": (b"\x2b\x06\x01\x05\x05\x07\x03\x01", 0xA8),
-    "client": (b"\x2b\x06\x01\x05\x05\x07\x03\x02", 0x88),
-}
-"""For each purpose, the OID of its extended key usage, and a mask of key usage bits.
+_TELETEX_STRING = 0x14
 
-OpenSSL requires at least one bit of the mask to be set.
-"""
-_SIGNS_CERTIFICATES = 0x04
-_EMPTY = bytes([_SEQUENCE, 0])
-_TRUE = (0x01, b"\xff")
+# `cryptography` warns of certificates that are in wide use, such as the public roots whose serial number is 0.
+warnings.filterwarnings("ignore", module=re.escape(__name__))
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +45,6 @@ class Certificate:
     """The most specific common name of the certificate's subject."""
     subject: Name
     issuer: Name
-    public_key: bytes
     begins_s: float
     expires_s: float
     is_authority: bool
@@ -70,6 +63,8 @@ class Certificate:
 
     All releases compute the same label for a certificate.
     """
+    loaded: Loaded = field(compare=False, repr=False)
+    """The certificate as `cryptography` has read it, for checking signatures."""
 
     @property
     def is_root(self) -> bool:
@@ -82,54 +77,43 @@ class Certificate:
 
     def is_version_of(self, other: Certificate) -> bool:
         """Returns whether two certificates have the same subject and key, and so are interchangeable as issuers."""
-        return (self.subject, self.public_key) == (other.subject, other.public_key)
+        try:
+            return (
+                self.subject == other.subject
+                and self.loaded.public_key() == other.loaded.public_key()
+            )
+        except ValueError, exceptions.UnsupportedAlgorithm:
+            return self == other
 
     def is_valid_at(self, time_s: float) -> bool:
         """Returns whether a time is within the certificate's validity period."""
         return self.begins_s <= time_s < self.expires_s
 
 
+def load_library() -> None:
+    """Imports `cryptography` now, for a program that will read certificates in the background."""
+    with lazy.importing():
+        import cryptography.x509  # noqa: F401  see above
+
+        "".encode(
+            "utf_16_be"
+        )  # The package loads this codec for the first name that is a BMPString.
+
+
 def parse(der: bytes) -> Certificate:
     """Reads a certificate in DER. Raises ValueError."""
     try:
-        fields = _items(_inner(der)[0][1])
-        number, _, issuer, dates, subject, key, *rest = fields[fields[0][0] == _VERSION :]
-        if (number[0], issuer[0], subject[0]) != (_INTEGER, _SEQUENCE, _SEQUENCE):
-            raise ValueError("it is not a certificate")
-        listed = (
-            _items(each) for tag, run in rest if tag == _EXTENSIONS for _, each in _inner(run)
-        )
-        extensions = {each[0][1]: each[-1][1] for each in listed}
-        constraints = extensions.get(_BASIC_CONSTRAINTS)
-        attributes = [each for _, group in _items(subject[1]) for each in _attributes(group)]
-        begins_s, expires_s = (_time_s(*each) for each in _items(dates[1]))
-        common_names = [text for oid, text in attributes if oid == _COMMON_NAME]
-        alternatives = _inner(extensions.get(_ALTERNATIVE_NAMES, _EMPTY))
-        hosts = [text.decode("latin-1") for tag, text in alternatives if tag == _DNS_NAME]
-        mark = hashlib.sha256(first_value(_items(der)[0][1])).hexdigest()[:8]
-        return Certificate(
-            der,
-            int.from_bytes(number[1], signed=True),
-            f"{int.from_bytes(number[1]):X}-{hashlib.sha256(issuer[1]).hexdigest()[:16]}",
-            dict(attributes).get(_COMMON_NAME, ""),
-            _comparable(subject[1]),
-            _comparable(issuer[1]),
-            key[1],
-            begins_s,
-            expires_s,
-            constraints is not None and _TRUE in _inner(constraints),
-            *_purposes(extensions),
-            key_id=_items(extensions.get(_KEY_ID, _EMPTY))[0][1],
-            issuer_key_id=dict(_inner(extensions.get(_ISSUER_KEY_ID, _EMPTY))).get(
-                _KEY_IDENTIFIER, b""
-            ),
-            # As in OpenSSL, the common names serve as host names if the certificate has no DNS names.
-            hosts=tuple(hosts or common_names),
-            addresses=tuple(packed for tag, packed in alternatives if tag == _IP_ADDRESS),
-            label=f"{common_names[0][:64] if common_names else 'authority'} ({mark})",
-        )
-    except IndexError:
-        raise ValueError("it is not a certificate") from None
+        return _described(x509.load_der_x509_certificate(_split(der)[0]), der)
+    except (
+        ValueError,
+        LookupError,
+        TypeError,
+        Warning,
+        x509.DuplicateExtension,
+        x509.InvalidVersion,
+        x509.UnsupportedGeneralNameType,
+    ) as error:
+        raise ValueError(f"it is not a certificate that follows RFC 5280 ({error})") from None
 
 
 def parse_pem(content: bytes) -> list[Certificate]:
@@ -141,70 +125,103 @@ def parse_pem(content: bytes) -> list[Certificate]:
     return found
 
 
-def parse_name(der: bytes) -> Name:
-    """Parses a distinguished name (a subject or an issuer) from DER, which must be well-formed."""
-    return _comparable(_items(der)[0][1])
+def fault_of_pem(content: bytes) -> str:
+    """Returns why `parse_pem` leaves out a certificate of a file, or an empty string if it reads all."""
+    for number, text in enumerate(_PEM.findall(content), 1):
+        try:
+            parse(base64.b64decode(text))
+        except ValueError as error:
+            return f"certificate {number}: {error}"
+    return ""
 
 
-def first_value(content: bytes) -> bytes:
-    """Returns the first of several concatenated DER values, including its tag and length. Raises IndexError."""
-    header_size = 2 + max(content[1] - 0x80, 0)
-    return content[: header_size + len(_items(content)[0][1])]
-
-
-def _purposes(extensions: dict[bytes, bytes]) -> tuple[tuple[Purpose, ...], tuple[Purpose, ...]]:
-    """Returns the purposes that a certificate allows as a leaf, and as an issuer.
-
-    A key usage extension that is absent imposes no restriction.
-    """
-    usage, extended = extensions.get(_KEY_USAGE), extensions.get(_EXTENDED_KEY_USAGE)
-    bits = 0xFF if usage is None else int.from_bytes(_items(usage)[0][1][1:2])
-    named = None if extended is None else [oid for _, oid in _inner(extended)]
-    allowed = tuple(each for each, (oid, _) in _PURPOSES.items() if named is None or oid in named)
-    own = tuple(each for each in allowed if bits & _PURPOSES[each][1])
-    return own, allowed if bits & _SIGNS_CERTIFICATES else ()
-
-
-def _attributes(group: bytes) -> list[tuple[bytes, str]]:
-    pairs = (_items(each) for _, each in _items(group))
-    return [
-        (oid, text.decode(_ENCODINGS.get(tag, "utf-8"), "replace"))
-        for (_, oid), (tag, text) in pairs
-    ]
-
-
-def _comparable(name: bytes) -> Name:
-    found: list[tuple[bytes, str]] = []
-    for _, group in _items(name):
+def comparable(name: x509.Name) -> Name:
+    """Returns a subject or an issuer in the form in which OpenSSL compares them."""
+    found: list[tuple[str, str]] = []
+    for group in name.rdns:
         # A group of attributes is a set (RFC 5280, section 7.1), whose order in DER depends on their encoding.
-        found += sorted((oid, " ".join(text.lower().split())) for oid, text in _attributes(group))
+        found += sorted(
+            (each.oid.dotted_string, " ".join(_text(each).lower().split())) for each in group
+        )
     return tuple(found)
 
 
-def _time_s(tag: int, content: bytes) -> float:
-    text = content.decode()
-    if tag == _UTC_TIME:
-        text = ("20" if text < "50" else "19") + text
-    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}").replace(tzinfo=UTC).timestamp()
+def _described(loaded: x509.Certificate, der: bytes) -> Certificate:
+    serial, subject, issuer = loaded.serial_number, loaded.subject, loaded.issuer
+    extensions: dict[type, Any] = {type(each.value): each.value for each in loaded.extensions}
+    names = [_text(each) for each in subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
+    alternatives = extensions.get(x509.SubjectAlternativeName, ())
+    hosts = [each.value for each in alternatives if isinstance(each, x509.DNSName)]
+    addresses: list[Any] = [each.value for each in alternatives if isinstance(each, x509.IPAddress)]
+    constraints = extensions.get(x509.BasicConstraints)
+    own_id = extensions.get(x509.SubjectKeyIdentifier)
+    issuer_id = extensions.get(x509.AuthorityKeyIdentifier)
+    purposes, purposes_as_issuer = _purposes(
+        extensions.get(x509.KeyUsage), extensions.get(x509.ExtendedKeyUsage)
+    )
+    # An id has the bytes of a negative serial number, without a sign.
+    unsigned = serial % 256 ** ((~serial).bit_length() // 8 + 1)
+    issuer_mark = hashlib.sha256(_split(issuer.public_bytes())[1]).hexdigest()[:16]
+    mark = hashlib.sha256(loaded.tbs_certificate_bytes).hexdigest()[:8]
+    return Certificate(
+        der=der,
+        serial=serial,
+        id=f"{unsigned:X}-{issuer_mark}",
+        name=names[-1] if names else "",
+        subject=comparable(subject),
+        issuer=comparable(issuer),
+        begins_s=loaded.not_valid_before_utc.timestamp(),
+        expires_s=loaded.not_valid_after_utc.timestamp(),
+        is_authority=constraints is not None and constraints.ca,
+        purposes=purposes,
+        purposes_as_issuer=purposes_as_issuer,
+        key_id=own_id.digest if own_id else b"",
+        issuer_key_id=(issuer_id and issuer_id.key_identifier) or b"",
+        # As in OpenSSL, the common names serve as host names if the certificate has no DNS names.
+        hosts=tuple(hosts or names),
+        addresses=tuple(each.packed for each in addresses if hasattr(each, "packed")),
+        label=f"{names[0][:64] if names else 'authority'} ({mark})",
+        loaded=loaded,
+    )
 
 
-def _inner(sequence: bytes) -> list[tuple[int, bytes]]:
-    """Returns the items of a sequence in DER. Raises IndexError."""
-    return _items(_items(sequence)[0][1])
+def _purposes(
+    usage: x509.KeyUsage | None, extended: x509.ExtendedKeyUsage | None
+) -> tuple[tuple[Purpose, ...], tuple[Purpose, ...]]:
+    """Returns the purposes that OpenSSL allows a certificate as a leaf, and as an issuer.
+
+    An extension that is absent imposes no restriction.
+    """
+    oids: dict[Purpose, x509.ObjectIdentifier] = {
+        "server": x509.oid.ExtendedKeyUsageOID.SERVER_AUTH,
+        "client": x509.oid.ExtendedKeyUsageOID.CLIENT_AUTH,
+    }
+    allowed = tuple(each for each, oid in oids.items() if extended is None or oid in extended)
+    if usage is None:
+        return allowed, allowed
+    signs = usage.digital_signature or usage.key_agreement
+    own = tuple(each for each in allowed if signs or (each == "server" and usage.key_encipherment))
+    return own, allowed if usage.key_cert_sign else ()
 
 
-def _items(content: bytes) -> list[tuple[int, bytes]]:
-    """Returns the tag and the content of each of several concatenated DER values. Raises IndexError."""
-    found, at = [], 0
-    while at < len(content):
-        tag, size = content[at], content[at + 1]
-        at += 2
-        if size >= 0x80:
-            width = size - 0x80
-            size = int.from_bytes(content[at : at + width], "big")
-            at += width
-        if at + size > len(content):
-            raise IndexError(at)
-        found.append((tag, content[at : at + size]))
-        at += size
-    return found
+def _text(attribute: x509.NameAttribute[Any]) -> str:
+    text: str | bytes = attribute.value
+    if isinstance(text, bytes):
+        return text.decode(errors="replace")
+    # OpenSSL reads a TeletexString as Latin-1, and `cryptography` reads it as UTF-8. Labels follow OpenSSL.
+    if not text.isascii() and len(raw := text.encode()) < 0x80:
+        encoded = x509.Name([attribute]).public_bytes()
+        if encoded.endswith(bytes([_TELETEX_STRING, len(raw)]) + raw):
+            return raw.decode("latin-1")
+    return text
+
+
+def _split(der: bytes) -> tuple[bytes, bytes]:
+    """Returns the first value in DER with its tag and length, and without them. Raises IndexError.
+
+    `cryptography` offers neither: it refuses the trust settings that follow the certificate in a block named `TRUSTED
+    CERTIFICATE`, and an id hashes the bare content of the issuer.
+    """
+    start = 2 + max(der[1] - 0x80, 0)
+    end = start + (int.from_bytes(der[2:start]) if start > 2 else der[1])
+    return der[:end], der[start:end]

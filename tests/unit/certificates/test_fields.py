@@ -1,4 +1,4 @@
-"""A node parses its certificates with the same results as the package `cryptography`, without importing it."""
+"""The fields of the certificates that our own CA issues, and when a client loads the package that reads them."""
 
 import hashlib
 import subprocess
@@ -13,14 +13,15 @@ from coordinator_common.certificates.x509 import parse_pem
 
 LOAD = """
 import sys
-from pathlib import Path
-from coordinator.consensus.encryption import PeerTls
-from coordinator.net.encryption import Encryption
-files = [*map(Path, sys.argv[1:])]
-for tls in Encryption(*files, host="::1"), PeerTls("n1", *files):
-    own, trusted = tls.validities
-    assert own.authorities == trusted.authorities != () and not own.missing_host
+from coordinator_common.certificates.tls import Tls, fault_of_own_certificate, secured
+secured(Tls())
 assert "cryptography" not in sys.modules
+tls = Tls(cert_file=sys.argv[1], key_file=sys.argv[2], ca_file=sys.argv[3])
+context = secured(tls).context
+before = set(sys.modules)
+context.get(force=True)
+assert not fault_of_own_certificate(tls)
+assert set(sys.modules) == before, set(sys.modules) - before
 """
 
 
@@ -44,5 +45,5 @@ def test_the_fields(files):
 
 
 @pytest.mark.ci
-def test_ordinary_files_need_no_cryptography(files):
+def test_a_client_imports_cryptography_for_its_files_and_not_in_the_background(files):
     subprocess.run([sys.executable, "-c", LOAD, *files], check=True, timeout=60)

@@ -1,5 +1,6 @@
 """Files of certificates that change, vanish or expire."""
 
+import ssl
 import time
 
 import pytest
@@ -10,6 +11,7 @@ from coordinator.certificates.contents import Contents
 from coordinator.certificates.validity import DAY_S
 from coordinator.errors import ConfigError
 from coordinator.net.encryption import Encryption
+from tests.support import odd_certificates as odd
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.company import Issued, install
 
@@ -51,3 +53,15 @@ def test_a_certificate_that_expires_soon_is_logged_once_a_day(
     authority.certify("node", "n1", days=days)
     assert loaded.renew()
     assert logged(started_s + 1) == []
+
+
+def test_a_certificate_that_only_openssl_reads_is_logged(tmp_path):
+    root = Issued("Root CA")
+    files = install(tmp_path, [Issued("n1", root)], root)
+    old = odd.name([odd.attribute(odd.COMMON_NAME, "café", odd.TELETEX)])
+    der = odd.certificate(old, odd.key(0), old, odd.key(0), [odd.AUTHORITY])
+    files[2].write_text(files[2].read_text() + ssl.DER_cert_to_PEM_cert(der))
+    with structlog.testing.capture_logs() as lines:
+        Encryption(*files)
+    (line,) = (each for each in lines if "have it issued again" in each["event"])
+    assert line["file"] == str(files[2]) and line["reason"].startswith("certificate 2: ")

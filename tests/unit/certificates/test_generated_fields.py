@@ -1,20 +1,22 @@
-"""Our parser reads generated certificates as `cryptography` does. SEED=5 repeats seed 5."""
+"""The fields of unusual certificates, and the ids and labels that release 0.8.0 has given them."""
 
-import os
+import hashlib
 import random
 import ssl
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from coordinator_common.certificates import revoked
-from coordinator_common.certificates.x509 import first_value, parse, parse_name, parse_pem
-from tests.fuzz.certificates import assert_fields, expected_fields
+from coordinator_common.certificates.x509 import fault_of_pem, parse, parse_pem
 from tests.support import odd_certificates as odd
 from tests.support.odd_certificates import attribute, certificate, key, name, named, value
 
-SEED = int(os.environ.get("SEED") or random.randrange(1 << 32))
+MISTAKES = {
+    "latin-1": ((), name([attribute(odd.COMMON_NAME, "café", odd.TELETEX)])),
+    "default": ([odd.extension(19, value(0x30, value(0x01, b"\0")))], None),
+    "twice": ([odd.AUTHORITY] * 2, None),
+}
+"""Extensions and subjects that break RFC 5280."""
 
 
 def plain(*extensions, subject=None, **fields):
@@ -25,38 +27,64 @@ def pem(der):
     return ssl.DER_cert_to_PEM_cert(der).encode()
 
 
+def test_the_fields_are_those_of_release_0_8_0():
+    # The RSA keys are random, so the fields that depend on a key are left out.
+    names = "id name serial begins_s expires_s is_authority is_root purposes purposes_as_issuer hosts addresses"
+    found = (parse(odd.random_certificate(random.Random(seed))) for seed in range(200))
+    fields = [tuple(getattr(each, name) for name in names.split()) for each in found]
+    assert hashlib.sha256(repr(fields).encode()).hexdigest()[:16] == "43d671319c2359ea"
+
+
 @pytest.mark.parametrize(
-    ("first", "count"),
-    [(0, 30), pytest.param(SEED, 600, marks=pytest.mark.ci)],
-    ids=["fixed", "new"],
+    ("serial", "id", "mark"),
+    [
+        (1, "1", "2a139a29"),
+        (0, "0", "c5890e1b"),
+        (-5, "FB", "66b62617"),
+        (-129, "FF7F", "e839c28d"),
+    ],
 )
-def test_every_field_agrees(first, count):
-    print(f"SEED={first}")
-    for seed in range(first, first + count):
-        der = odd.random_certificate(random.Random(seed))
-        ours = parse(der)
-        try:
-            expected = expected_fields(der)
-        except ValueError:
-            # Some versions of `cryptography` refuse such serial numbers, although OpenSSL accepts them.
-            assert ours.serial <= 0, seed
-        else:
-            assert_fields(ours, expected)
+def test_ids_and_labels_are_those_of_release_0_8_0(serial, id, mark):
+    found = parse(plain(serial=serial))
+    assert (found.serial, found.id, found.label) == (
+        serial,
+        f"{id}-ae5888f07bfd453d",
+        f"ann ({mark})",
+    )
+
+
+def test_a_teletex_string_is_read_as_openssl_reads_it():
+    both = name([attribute(odd.COMMON_NAME, "cafÃ©", odd.TELETEX)])
+    found = parse(certificate(both, key(0), both, key(0)))
+    assert (found.id, found.label) == ("1-758285f0ba4b36e8", "cafÃ© (4172a566)")
 
 
 @pytest.mark.parametrize("kind", odd.KEY_KINDS)
-def test_each_kind_of_key_is_read(kind):
-    der = certificate(named("CA"), key(0, kind), named("CA"), key(0, kind))
-    theirs = x509.load_der_x509_certificate(der)
-    theirs.verify_directly_issued_by(theirs)
-    public = theirs.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    assert value(0x30, parse(der).public_key) == public
+def test_versions_of_a_certificate_have_the_same_key(kind):
+    first, second, other = (
+        parse(certificate(named("CA"), key(number, kind), named("CA"), key(0), serial=serial))
+        for number, serial in ((0, 1), (0, 2), (1, 1))
+    )
+    assert first.is_version_of(second) and not first.is_version_of(other)
 
 
-@pytest.mark.parametrize("tag", [odd.UTF8, odd.TELETEX, odd.UNIVERSAL, odd.BMP])
+@pytest.mark.parametrize("tag", [odd.UTF8, odd.UNIVERSAL, odd.BMP])
 def test_encoding_case_and_spaces_do_not_matter_in_a_name(tag):
-    spelled = name([attribute(odd.COMMON_NAME, " OUR  café ", tag)])
-    assert parse_name(spelled) == parse_name(named("our café")) != parse_name(named("ourcafé"))
+    spellings = (
+        name([attribute(odd.COMMON_NAME, " OUR  café ", tag)]),
+        named("our café"),
+        named("ourcafé"),
+    )
+    spelled, same, other = (parse(plain(subject=each)).subject for each in spellings)
+    assert spelled == same != other
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_certificate_that_only_openssl_reads_is_named(mistake):
+    extensions, subject = MISTAKES[mistake]
+    content = pem(plain()) + pem(plain(*extensions, subject=subject))
+    assert len(parse_pem(content)) == 1 and not fault_of_pem(pem(plain()))
+    assert fault_of_pem(content).startswith("certificate 2: it is not a certificate that follows")
 
 
 @pytest.mark.parametrize("serial", [1, 0xF, 0x80, 0xABC, 0xFF00, 1 << 63, (1 << 160) - 1])
@@ -99,4 +127,4 @@ def test_a_file_may_have_damaged_blocks_and_trust_settings():
     der, settings = plain(), value(0x30, value(0x30))
     trusted = pem(der + settings).replace(b" CERTIFICATE", b" TRUSTED CERTIFICATE")
     first, second = parse_pem(pem(der[:-1]) + trusted + pem(der))
-    assert first_value(first.der) == second.der == der and first.label == second.label
+    assert (first.der, second.der) == (der + settings, der) and first.label == second.label
