@@ -272,7 +272,7 @@ def test_nothing_is_unfinished_or_contains_paths_of_a_machine() -> None:
     ]
     complaints = []
     for path in texts:
-        if path.suffix == ".png":
+        if path.suffix in (".png", ".gz", ".snapshot"):
             continue
         name = path.relative_to(ROOT).as_posix()
         for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1):

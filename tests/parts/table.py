@@ -90,7 +90,7 @@ BY_FOLDER = (
     Part("dashboard", ("tests/dashboard",), slices=30, processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=30),
     Part("push", ("tests/cluster/push",), slices=8, needs=("browser",)),
-    Part("upgrades", ("tests/faults/test_last_release.py",), by_file=False),
+    Part("upgrades", ("tests/faults/test_last_release.py", "tests/old_data"), by_file=False),
     Part("faults", ("tests/faults",), slices=8, by_file=False),
     Part("sick", ("tests/sick",), slices=8, by_file=False),
     Part("day", ("tests/ordinary_day",), processes=1),
