@@ -16,9 +16,9 @@ release reads the file. Each frame is optional, and has a magic number of its ow
 import io
 import struct
 from collections.abc import Container, Iterable, Iterator, Sequence
+from compression import zstd
 
 import msgspec
-import zstandard
 
 from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import Disk
@@ -145,8 +145,8 @@ class SnapshotStore:
             snapshot.name, snapshot.size, _SUPPLEMENT_MAGIC, _SLICE_SIZE_BYTES_MAX
         )
         try:
-            return zstandard.decompress(frame) if frame else b""
-        except zstandard.ZstdError as error:
+            return zstd.decompress(frame) if frame else b""
+        except zstd.ZstdError as error:
             raise _damage(snapshot.name, str(error)) from None
 
     def unchecked_slices(self, name: str) -> Iterator[bytes]:
@@ -156,14 +156,13 @@ class SnapshotStore:
         return self._slices(name, size)
 
     def _slices(self, name: str, file_size: int) -> Iterator[bytes]:
-        source = zstandard.ZstdDecompressor().stream_reader(
-            io.BufferedReader(_FileReader(self._disk, name, file_size), _BLOCK)
-        )
-        while header := _read_exactly(source, SLICE.size, name, may_end=True):
-            (size,) = SLICE.unpack(header)
-            if size > _SLICE_SIZE_BYTES_MAX:
-                raise _damage(name, f"a slice of {size_text(size)} is too large")
-            yield _read_exactly(source, size, name)
+        compressed = io.BufferedReader(_FileReader(self._disk, name, file_size), _BLOCK)
+        with zstd.ZstdFile(compressed) as source:
+            while header := _read_exactly(source, SLICE.size, name, may_end=True):
+                (size,) = SLICE.unpack(header)
+                if size > _SLICE_SIZE_BYTES_MAX:
+                    raise _damage(name, f"a slice of {size_text(size)} is too large")
+                yield _read_exactly(source, size, name)
 
     def rewritten(self, snapshot: Snapshot, change: Rewrite) -> Iterator[bytes]:
         """Yields the bytes of a copy of the snapshot whose slices have been passed through `change`.
@@ -277,13 +276,13 @@ class _Encoder:
         supplement: bytes = b"",
     ) -> None:
         self._digest = new_digest()
-        self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
+        self._compressor = zstd.ZstdCompressor(level=1)
         about = msgspec.msgpack.encode(description)
         self.header = self._hashed(HEADER.pack(FILE_MAGIC, FORMAT_VERSION, len(about)) + about)
         if log_checksums:
             self._add_skippable_frame(_LOG_CHECKSUMS_MAGIC, msgspec.msgpack.encode(log_checksums))
         if supplement:
-            self._add_skippable_frame(_SUPPLEMENT_MAGIC, zstandard.compress(supplement, level=1))
+            self._add_skippable_frame(_SUPPLEMENT_MAGIC, zstd.compress(supplement, level=1))
 
     def _add_skippable_frame(self, magic: int, content: bytes) -> None:
         self.header += self._hashed(_SKIPPABLE.pack(magic, len(content)) + content)
@@ -384,14 +383,15 @@ class _FileReader(io.RawIOBase):
         return len(content)
 
 
-def _read_exactly(
-    source: zstandard.ZstdDecompressionReader, size: int, name: str, *, may_end: bool = False
-) -> bytes:
+def _read_exactly(source: zstd.ZstdFile, size: int, name: str, *, may_end: bool = False) -> bytes:
     content = bytearray()
     try:
-        while len(content) < size and (part := source.read(size - len(content))):
+        # `read` would read ahead, and fail at damage that lies behind this slice.
+        while len(content) < size and (part := source.read1(size - len(content))):
             content += part
-    except zstandard.ZstdError as error:
+    except EOFError:
+        raise _damage(name, "it ends early") from None
+    except zstd.ZstdError as error:
         raise _damage(name, str(error)) from None
     if len(content) != size and not (may_end and not content):
         raise _damage(name, "it ends early")

@@ -4,8 +4,7 @@ import contextlib
 import hashlib
 import struct
 import tempfile
-
-import zstandard
+from compression import zstd
 
 from coordctl.subtrees.sources import FileKeys, Selection
 from coordinator.state.commands import CreateZnode, MountZnodes, Put, UseVersion, Write, WriteZnodes
@@ -21,7 +20,7 @@ def check(content: bytes) -> None:
     """Checks that a file is refused with a message, or all its items can be read, in order."""
     if content.startswith(b"CSTATE"):
         # Add a valid header and checksum, so that the mutated bytes reach the parser of the records.
-        content = zstandard.compress(struct.pack("<I", len(content)) + content)
+        content = zstd.compress(struct.pack("<I", len(content)) + content)
         content = FILE_MAGIC + struct.pack("<HI", FORMAT_VERSION, 0) + content
         content += b"\xc0End" + hashlib.blake2b(content, digest_size=16).digest()
     with tempfile.NamedTemporaryFile() as file, contextlib.ExitStack() as stack:

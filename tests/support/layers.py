@@ -55,11 +55,11 @@ PACKAGES = {
     ),
     "consensus.engine": allow(
         "errors thresholds settings.core consensus metrics.measures work.freed_memory",
-        "msgspec zstandard structlog pysyncobj",
+        "msgspec structlog pysyncobj",
     ),
     "consensus": allow(
         "errors settings.core certificates net.listening",
-        "msgspec zstandard structlog xxhash coordinator_common.snapshot_format",
+        "msgspec structlog xxhash coordinator_common.snapshot_format",
     ),
     "node": allow(
         "errors thresholds settings.core metrics.measures naming shares state consensus.disk "
@@ -394,7 +394,7 @@ def on_core(folders: str, third_party: str = "") -> Allowed:
 
 
 CLIENT_PACKAGES = {
-    "coordctl": allow(f"{LIBRARY} coordctl", "click google.protobuf msgspec rich zstandard"),
+    "coordctl": allow(f"{LIBRARY} coordctl", "click google.protobuf msgspec rich"),
     "cli": allow("coordctl", ""),
     "coordinator_common": allow(SHARED, "grpc msgspec"),
     # It is part of the state machine.

@@ -5,6 +5,7 @@ A backup contains the keys as of the last compaction, followed by all later chan
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from compression import zstd
 from typing import Any, BinaryIO, Protocol
 
 import msgspec
@@ -50,23 +51,17 @@ def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: 
 
     `file` must be positioned after MAGIC. `start` is the key or prefix that `includes` selects.
     """
-    try:
-        import zstandard
-    except ImportError:
-        raise InvalidDocument(
-            "backups need zstandard: install it with `pip install zstandard`"
-        ) from None
     checked = _Checked(file)
     try:
         _, version, about_size = HEADER.unpack(MAGIC + checked.read(HEADER.size - len(MAGIC)))
         if version != stored.FORMAT_VERSION:
             raise _unknown()
         checked.read(about_size)
-        stream = zstandard.ZstdDecompressor().stream_reader(checked)  # type: ignore[arg-type]  # it only reads
-        _Loader(start, includes, spool).run(_frames(_slices(stream.read)))
+        with zstd.ZstdFile(checked) as stream:
+            _Loader(start, includes, spool).run(_frames(_slices(stream.read)))
     except InvalidDocument:
         raise
-    except zstandard.ZstdError, msgspec.MsgspecError, struct.error, ValueError, RecursionError:
+    except zstd.ZstdError, EOFError, msgspec.MsgspecError, struct.error, ValueError, RecursionError:
         raise _damaged() from None
     checked.finish()
 
