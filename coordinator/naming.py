@@ -58,8 +58,6 @@ def is_loopback(host: str) -> bool:
     if host == "localhost":
         return True
     try:
-        address = ipaddress.ip_address(host)
+        return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
-    # Only newer versions of Python unwrap an IPv4-mapped address by themselves.
-    return (getattr(address, "ipv4_mapped", None) or address).is_loopback

@@ -283,19 +283,6 @@ def test_nothing_is_unfinished_or_contains_paths_of_a_machine() -> None:
     report(complaints)
 
 
-def test_no_simple_queue_is_read_with_a_timeout() -> None:
-    """Before Python 3.13, `SimpleQueue.get` hangs if its timeout passes while the thread is not blocked in the wait."""
-    report(
-        [
-            f"{source.name}: the timeout of {name}.get is unreliable: use queue.Queue, or the client's Mailbox"
-            for source in sources()
-            if "SimpleQueue" in source.text
-            for name in re.findall(r"(\w+)(?::[^=\n]*)? = (?:queue\.)?SimpleQueue", source.text)
-            if re.search(rf"\b{name}\.get\([^)]", source.text)
-        ]
-    )
-
-
 def test_nothing_runs_code_from_data() -> None:
     remedy = "decode with msgspec or protobuf into typed values"
     imports = [
@@ -410,7 +397,9 @@ def test_packages_whose_private_names_are_used_have_an_upper_bound() -> None:
         "pysyncobj": "_RAFT_STATE",
         "sortedcontainers": "_maxes _len",
     }
-    of_python = "_exit _replace _asdict _fields _sslobj _get_running_loop _is_owned _release_save _acquire_restore"
+    of_python = (
+        "_exit _replace _asdict _fields _get_running_loop _is_owned _release_save _acquire_restore"
+    )
     known = set(" ".join((of_python, *owners.values())).split())
     known.update(path.stem for tree in CLIENT_TREES for path in (ROOT / tree).rglob("_*"))
     # This matches the definitions of functions, classes and variables, and of the attributes of `self`.

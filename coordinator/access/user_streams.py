@@ -186,9 +186,9 @@ class EndingStream:
 
     async def stopping(self) -> RequestError:
         stopping = asyncio.ensure_future(self._stream.stopping())
-        # Wait on an event instead of using `asyncio.wait`. From Python 3.14 on, a task that is cancelled in
-        # `asyncio.wait` forms a reference cycle with its error. That cycle would keep the closed connection in memory,
-        # as long-lived objects are exempt from garbage collection.
+        # Wait on an event instead of using `asyncio.wait`. A task that is cancelled there forms a reference cycle
+        # with its error. That cycle would keep the closed connection in memory, as long-lived objects are exempt from
+        # garbage collection.
         either = asyncio.Event()
         for each in (stopping, self._end):
             each.add_done_callback(lambda _: either.set())

@@ -4,7 +4,6 @@ These checks add to OpenSSL's own. OpenSSL is not configured to check revocation
 checks no certificates at all when a TLS session is resumed.
 """
 
-import _ssl
 import contextlib
 import copy
 import ssl
@@ -12,7 +11,6 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Any
 from weakref import WeakSet
 
 from coordinator.certificates.contents import Contents
@@ -35,7 +33,6 @@ CACHED_BYTES_MAX = 4_096
 _DATE_ERRORS = (9, 10)
 """OpenSSL's codes for a certificate that is not valid yet, and for one that has expired."""
 
-Connection = ssl.SSLObject | ssl.SSLSocket
 
 _parse_cached = lru_cache(CERTIFICATES_CACHED_MAX)(parse)
 """A cached `parse`. Without the cache, each new revocation would parse the certificates of all connections again."""
@@ -52,7 +49,7 @@ class _Use:
     """Records the use of one CA: the open connections whose certificate chains contain it, and their last handshake."""
 
     last_s: float = 0.0
-    connections: WeakSet[Connection] = field(default_factory=WeakSet)
+    connections: WeakSet[ssl.SSLObject] = field(default_factory=WeakSet)
 
     @property
     def goes_on(self) -> bool:
@@ -114,7 +111,7 @@ class Admission:
         """
         return [each for each, use in self._uses.copy().items() if use.goes_on]
 
-    def refusal(self, connection: Connection, *, new: bool) -> str:
+    def refusal(self, connection: ssl.SSLObject, *, new: bool) -> str:
         """Returns why a connection is refused, or an empty string.
 
         Validity dates are checked only if the connection is `new`. An existing connection therefore stays open when its
@@ -122,16 +119,12 @@ class Admission:
         """
         if not (new or self.has_revocations) or connection.context.verify_mode == ssl.CERT_NONE:
             return ""
-        # The methods for chains exist since Python 3.10, but are public only since 3.13.
-        inner = connection._sslobj  # type: ignore[union-attr]  # see above
-        if inner is None:
-            return "it has disconnected"
         resumed = bool(connection.session_reused)
         try:
             if resumed:
-                shown = _parsed((inner.get_unverified_chain() or ())[: LENGTH_MAX + 1])
+                shown = _parsed(connection.get_unverified_chain()[: LENGTH_MAX + 1])
                 return self.refusal_of_shown(shown, dates=new, connection=connection)
-            chain = inner.get_verified_chain() or ()
+            chain = connection.get_verified_chain()
             # Check the dates of the trust anchor here. OpenSSL skips them if the anchor is an intermediate CA that
             # `contexts._mark_as_anchors` has marked as trusted.
             for anchor in _parsed(chain[1:][-1:]):
@@ -143,7 +136,7 @@ class Admission:
                 if above and not above[-1].is_root:
                     # The chain ends at an intermediate CA, which a CA further up may have revoked. The CA file may lack
                     # the certificates that link the two, so also use those that the peer sent.
-                    sent = _parsed(inner.get_unverified_chain()[1:LENGTH_MAX])
+                    sent = _parsed(connection.get_unverified_chain()[1:LENGTH_MAX])
                     above = self._extended_by_peer(above, sent)
                 if refusal := self._revocation(above):
                     return refusal
@@ -161,7 +154,7 @@ class Admission:
         return replace(self._authorities, certificates=known).extended(chain)
 
     def refusal_of_shown(
-        self, shown: Chain, *, dates: bool, connection: Connection | None = None
+        self, shown: Chain, *, dates: bool, connection: ssl.SSLObject | None = None
     ) -> str:
         """Like `refusal`, but checks the certificates as the peer sent them, when no verified chain is available.
 
@@ -221,7 +214,7 @@ class Admission:
             for each in self._authorities.certificates
         )
 
-    def _note_use(self, issuers: Chain, connection: Connection | None) -> None:
+    def _note_use(self, issuers: Chain, connection: ssl.SSLObject | None) -> None:
         uses = self._uses
         for each in issuers:
             if (use := uses.get(each)) is None:
@@ -239,9 +232,9 @@ def continue_handshake(connection: ssl.SSLObject) -> None:
         connection.do_handshake()
     except ssl.SSLCertVerificationError as error:
         # OpenSSL keeps the chain that it has tried to verify, although it discards the peer's certificate.
-        chain = connection._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # public only since 3.13
+        chain = connection.get_verified_chain()
         with contextlib.suppress(ValueError):
-            if error.verify_code in _DATE_ERRORS and (fault := fault_of(_parsed(chain or ()))):
+            if error.verify_code in _DATE_ERRORS and (fault := fault_of(_parsed(chain))):
                 error.verify_message += f" ({fault})"
         raise
 
@@ -250,6 +243,6 @@ def _parse(der: bytes) -> Certificate:
     return _parse_cached(der) if len(der) <= CACHED_BYTES_MAX else parse(der)
 
 
-def _parsed(chain: Sequence[Any]) -> list[Certificate]:
-    """Parses the certificate objects that the module `_ssl` returns. Raises ValueError."""
-    return [_parse(each.public_bytes(_ssl.ENCODING_DER)) for each in chain]
+def _parsed(chain: Sequence[bytes]) -> list[Certificate]:
+    """Parses certificates in DER. Raises ValueError."""
+    return [_parse(each) for each in chain]

@@ -15,8 +15,6 @@ from coordinator.naming import is_wildcard
 READS_PER_TURN_MAX = 32
 _SIZE_BYTES_MAX = 65_535
 _CONTROL_SIZE_BYTES = 64
-_IP_PKTINFO = 8
-"""The number of this option on Linux. The module `socket` has it only since Python 3.12."""
 _ANY_INTERFACE = bytes(4)
 _LINK_LOCAL = b"\xfe\x80"
 
@@ -32,7 +30,7 @@ class ReplyingTransport(asyncio.DatagramTransport):
         # On macOS, sending with IP_PKTINFO unbinds the socket, so there the system chooses the source.
         if is_wildcard(bound.getsockname()[0]) and sys.platform == "linux":
             if bound.family == socket.AF_INET:
-                bound.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+                bound.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
             else:
                 bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
         bound.setblocking(False)

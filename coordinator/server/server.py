@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import faulthandler
-import gc
 import math
 import os
 import signal
@@ -571,9 +570,7 @@ def end_within(seconds: float, loop: asyncio.AbstractEventLoop) -> None:
     def end() -> None:
         log.critical("the node did not stop in time and is killed; its threads and tasks follow")
         faulthandler.dump_traceback(all_threads=True)
-        # The event loop still runs in another thread, so the tasks may change meanwhile. Disable garbage collection,
-        # because on Python 3.11 a collection could let that thread run and free a frame that is being read here.
-        gc.disable()
+        # The event loop still runs in another thread, so the tasks may change meanwhile.
         with contextlib.suppress(Exception):
             for task in asyncio.all_tasks(loop):
                 print(task.get_name(), *_await_chain(task.get_coro()), sep="\n  ", file=sys.stderr)

@@ -1,7 +1,7 @@
 """Counts the stalls of the event loop, and logs what the loop was doing during each.
 
-While the timer of `lateness.py` is overdue, a thread asks the loop's thread to sample its own stack. No thread may read
-the frames of another thread: on Python 3.11, the frames can be freed meanwhile, which crashes the process.
+While the timer of `lateness.py` is overdue, a thread asks the loop's thread to sample its own stack. Another thread
+could not read that stack during a call into C, and the frames would change while it reads them.
 
 A node without sessions and writes can miss a stall of less than 0.6 s. If the process did not run, the field `place` in
 the log only says where the node happened to be.

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import sys
 from collections.abc import Iterator
 from itertools import pairwise
 
@@ -34,13 +33,6 @@ Lower bounds for closed streams would break connections, and one entry counts as
 missing flags that it has logged, beside its other attributes.
 """
 ALL = ("leader", "follower", "agent")
-
-
-@pytest.fixture(autouse=True)
-def _plain_imports(pytestconfig, monkeypatch):
-    """Stops pytest from parsing the modules that clients import late. In Python 3.11, parsing is not thread-safe."""
-    hook = pytestconfig.pluginmanager.rewrite_hook
-    monkeypatch.setattr(sys, "meta_path", [each for each in sys.meta_path if each is not hook])
 
 
 def least_growth(values: list[float]) -> float:

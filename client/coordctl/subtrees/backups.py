@@ -57,7 +57,7 @@ def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: 
         if version != stored.FORMAT_VERSION:
             raise _unknown()
         checked.read(about_size)
-        with zstd.ZstdFile(checked) as stream:
+        with zstd.ZstdFile(checked) as stream:  # type: ignore[call-overload]  # it only reads
             _Loader(start, includes, spool).run(_frames(_slices(stream.read)))
     except InvalidDocument:
         raise

@@ -184,10 +184,7 @@ class Client(
         A client that is dropped without `close` gives a ResourceWarning, unless it was inherited through a fork or the
         program is ending.
 
-        A function that `atexit` runs may use the client. But Python 3.12.0 to 3.12.2 start no thread at that time. With
-        these versions, the blocking client can then only read and write over a connection that is already open, and its
-        first write is not numbered. With the grpcio transport, `close` hangs after that write, unless you pass
-        `numbered_writes=False` to `connect`.
+        A function that `atexit` runs may use the client.
         """
         # Use a new `Cleanup` rather than the connection's. `_close` waits for all work of the connection's `Cleanup`,
         # so if it ran there, it would wait for itself.

@@ -11,7 +11,6 @@ validation functions that the program has passed.
 
 # gevent and eventlet replace the functions of `_thread`, perhaps after this import. So they are looked up at each use.
 import _thread
-import atexit
 import contextlib
 import contextvars
 import functools
@@ -40,11 +39,6 @@ IDLE_S_MAX = 2.0
 """How long a thread that works for the main thread may be idle before it ends."""
 FINALIZER_S_MAX = 0.5
 """How long a finalizer waits for a call. After one timeout, no finalizer of the same garbage collection waits again."""
-START_S_MAX = 1.0
-"""How long the exit of the program waits for a new thread to begin."""
-
-_starting: dict[threading.Lock, int] = {}
-"""Maps the lock that a new thread releases when it begins to run to the `forks.generation` of its start."""
 
 _GIVING_BACK = {"__exit__": None, "cancel": None, "close": True, "release": True, "resign": True}
 """For each method that releases something, the value that it returns to a finalizer whose wait has timed out.
@@ -75,37 +69,15 @@ def detach(work: Callable[[], object]) -> bool:
 
 
 def _start_thread(work: Callable[[], object]) -> bool:
-    begun = _locked()
-
-    def run() -> None:
-        begun.release()
-        _starting.pop(begun, None)
-        try:
-            work()
-        finally:
-            # Before Python 3.13, a call of `threading.current_thread` in this thread leaks an entry in `_active`.
-            getattr(threading, "_active", {}).pop(_thread.get_ident(), None)
-
     if sys.is_finalizing():
         return False
     try:
-        _thread.start_new_thread(run, ())
+        _thread.start_new_thread(work, ())
     except RuntimeError as error:
         if "new thread" not in str(error):
             raise  # A signal handler has raised this error.
         return False
-    _starting[begun] = forks.generation()
-    if not begun.locked():
-        _starting.pop(begun, None)
     return True
-
-
-@atexit.register
-def _wait_for_starts() -> None:
-    """Keeps threads from beginning while the interpreter is finalized, which crashes older Pythons (gh-108987)."""
-    for begun, generation in _starting.copy().items():
-        if generation == forks.generation():
-            begun.acquire(timeout=START_S_MAX)
 
 
 def _locked() -> threading.Lock:

@@ -273,10 +273,7 @@ class _Job(NamedTuple):
 
 
 class _AwaitedJob:
-    """A call that runs on the journal's thread while the event loop blocks.
-
-    The loop blocks on a lock rather than a queue, because before Python 3.13, `SimpleQueue` can miss a timeout.
-    """
+    """A call that runs on the journal's thread while the event loop blocks."""
 
     def __init__(self, call: Callable[[], None]) -> None:
         self._call = call

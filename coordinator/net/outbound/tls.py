@@ -30,8 +30,8 @@ def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
         if (verify, http, legacy) not in _contexts:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             if verify:
-                # The rules of `ssl.create_default_context` depend on Python's version. So use curl's rules: a trusted
-                # CA needs no `keyUsage`, and may be an intermediate CA.
+                # `ssl.create_default_context` refuses many private CAs. So use curl's rules: a trusted CA
+                # needs no `keyUsage`, and may be an intermediate CA.
                 context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
                 context.load_default_certs()
             else:

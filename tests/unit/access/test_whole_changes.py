@@ -157,9 +157,7 @@ async def resolved(port, name, _index=0):
     found = set()
     for each in name, "it-kept":
         query = dns.message.make_query(f"{each}.service.consul", "A")
-        # dnspython's own timeout uses `wait_for`, which can swallow a cancellation in Python 3.11.
-        async with asyncio.timeout(20):
-            reply = await dns.asyncquery.udp(query, "127.0.0.1", port=port)
+        reply = await dns.asyncquery.udp(query, "127.0.0.1", timeout=20, port=port)
         assert reply.rcode() in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
         found |= {each} if reply.answer else set()
     return found, 0

@@ -41,7 +41,7 @@ class Child:
                     thread.join(CHILD_S)
         self._answer, answers = os.pipe()
         with warnings.catch_warnings():
-            # From 3.12 on, Python warns about each fork of a process that has threads.
+            # Python warns about each fork of a process that has threads.
             warnings.simplefilter("ignore", DeprecationWarning)
             self.pid = os.fork()
         if self.pid == 0:

@@ -323,7 +323,7 @@ def test_the_first_write_needs_no_new_thread(stage_thread, monkeypatch):
     def refuse(thread):
         if not thread.name.startswith("coordinator-"):
             return start(thread)
-        raise RuntimeError("can't create new thread at interpreter shutdown")
+        raise RuntimeError("can't start new thread")
 
     start = threading.Thread.start
     with coordinator_client.connect(stage_thread.endpoints[0], transport="http2") as client:
@@ -331,7 +331,7 @@ def test_the_first_write_needs_no_new_thread(stage_thread, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(threading.Thread, "start", refuse)
             client.put("/a", "ended")
-            with pytest.raises(errors.NotUsableHere, match="make this call earlier"):
+            with pytest.raises(errors.NotUsableHere, match="raise the limit of threads"):
                 client.session().open()
         assert client.get("/a").text == "ended"
         assert client.sessions() == ()

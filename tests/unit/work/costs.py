@@ -27,7 +27,7 @@ def measured(*errors, calls_max, bytes_max):
         if cost.calls > calls_max:
             pytest.fail(f"more than {calls_max} calls")
 
-    # Start profiling before tracing memory, because from 3.12 on Python allocates tables for all running functions when
+    # Start profiling before tracing memory, because Python allocates tables for all running functions when
     # profiling begins.
     sys.setprofile(count)
     tracemalloc.start()

@@ -571,7 +571,7 @@ class NumberedWrites(Writes):
             self._refusal, self._refused_until_s = error.message, io.now_s() + REFUSED_S
             raise
         except RuntimeError as error:
-            # Python 3.12.0 to 3.12.2 start no thread at exit, so a session can't be kept alive. The write needs none.
+            # A process at its limit of threads can't keep a session alive. The write itself needs no thread.
             signals.pass_on()
             if "new thread" not in str(error):
                 raise

@@ -35,8 +35,8 @@ class Watchdog:
         with self._mutex:
             self._looks[look] = None
             if self._worker is None:
-                # Python 3.12 refuses new threads once the main thread has ended. Even without the watchdog,
-                # `Session.lost` checks the clock whenever the program reads it.
+                # The process may be at its limit of threads. Even without the watchdog, `Session.lost` checks the
+                # clock whenever the program reads it.
                 with signals.suppress(RuntimeError):
                     self._worker = io.LastingWorker(self._run, "coordinator-watchdog")
         if io.now_s() + look() < self._wakes_at_s:

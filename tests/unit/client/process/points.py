@@ -39,8 +39,6 @@ class Interrupter:
         """Calls `interrupt` at one point of an operation, in this thread."""
         tracer = sys.gettrace()
         with self.armed(interrupt):
-            # Python 3.12 needs this flag to be set before `settrace`.
-            sys._getframe().f_trace_opcodes = True
             sys.settrace(self._enter)
             try:
                 operation()

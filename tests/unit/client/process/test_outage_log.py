@@ -140,11 +140,20 @@ def test_a_handler_that_blocks_holds_up_no_call_and_no_session(stage_thread, lin
     assert len(lines()) == 2
 
 
-def all_threads_have_begun():
-    return not any(begun.locked() for begun in handover._starting.copy())
+@pytest.fixture
+def all_threads_have_begun(monkeypatch):
+    """Returns a function that tells whether each thread that the client has started since then has begun to run."""
+    start, starting = handover._start_thread, set()
+
+    def note(work):
+        starting.add(mark := object())
+        return start(lambda: (starting.remove(mark), work()))
+
+    monkeypatch.setattr(handover, "_start_thread", note)
+    return lambda: not starting
 
 
-def test_lines_that_wait_for_a_handler_take_no_thread_each(lines):
+def test_lines_that_wait_for_a_handler_take_no_thread_each(lines, all_threads_have_begun):
     go_on, emitted, handler = threading.Event(), [], logging.Handler()
     handler.emit = lambda record: go_on.wait(60) and emitted.append(record.getMessage())
     texts, before = [str(number) for number in range(200)], set(sys._current_frames())
@@ -163,7 +172,7 @@ def test_lines_that_wait_for_a_handler_take_no_thread_each(lines):
         logging.getLogger(LOGGER).removeHandler(handler)
 
 
-def test_a_handler_that_exits_strands_no_line(lines):
+def test_a_handler_that_exits_strands_no_line(lines, all_threads_have_begun):
     emitted, handler = [], logging.Handler()
     handler.emit = lambda record: sys.exit(emitted.append(record))
     logging.getLogger(LOGGER).addHandler(handler)

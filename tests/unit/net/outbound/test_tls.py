@@ -1,4 +1,4 @@
-"""A node trusts the same servers under every version of Python."""
+"""A node trusts the same servers as curl."""
 
 import ssl
 
