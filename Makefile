@@ -37,6 +37,12 @@ ifneq ($(shell test -s $(RUNNABLE) && ! test "$$(cat $(RUNNABLE))" -ef $(VENV) &
 $(error This folder was moved or copied. Run `rm -rf $(VENV) $(GEN_VENV) build .etcd-clients`, and try again)
 endif
 
+# A virtual environment keeps the Python that created it, whatever PYTHON says later.
+OUTDATED := $(foreach each,$(VENV) $(GEN_VENV) $(BENCH_ENV),$(if $(wildcard $(each)/lib/python3.1[1-4]),$(each)))
+ifneq ($(strip $(OUTDATED)),)
+$(error Coordinator needs Python 3.15 or newer, but an older one is in $(strip $(OUTDATED)). Run `rm -rf $(strip $(OUTDATED)) .etcd-clients`, and try again)
+endif
+
 .DEFAULT_GOAL := help
 .PHONY: help install run demo test coverage test-all test-etcd test-zookeeper test-consul test-eureka test-systemd kubelet-tools memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers helm gen manifests pins docs check fix wheel try-install bench peers clean python
 
@@ -151,9 +157,11 @@ python:
 	@command -v $(PYTHON) >/dev/null || { \
 	    echo "$(PYTHON) is not installed. Install Python 3.15 or newer, or give its path: make PYTHON=/path/to/python3" >&2; exit 1; }
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { \
-	    echo "$$($(PYTHON) --version) is too old: Coordinator needs Python 3.15 or newer. Install it (docs/start/install.md), and run: make PYTHON=python3.15" >&2; exit 1; }
+	    echo "$$($(PYTHON) --version) is too old: Coordinator needs Python 3.15 or newer. Install it (docs/start/install.md#get-python), and add PYTHON=python3.15 to this command." >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	    echo "$(PYTHON) can't create virtual environments. On Debian and Ubuntu: apt install python3-venv" >&2; exit 1; }
+	@$(PYTHON) -c 'import compression.zstd' 2>/dev/null || { \
+	    echo "$(PYTHON) was built without Zstandard. Install its headers (libzstd-dev), and build Python again." >&2; exit 1; }
 
 # pip comes last, so an environment whose creation was interrupted lacks it.
 $(BIN)/pip $(GEN_VENV)/bin/pip:

@@ -46,5 +46,5 @@ def _head(checkout: Path) -> str:
 def _read(path: Path) -> str:
     try:
         return path.read_text(encoding="utf-8").strip()
-    except OSError, ValueError:
+    except (OSError, ValueError):
         return ""

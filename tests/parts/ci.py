@@ -177,7 +177,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "newcomer": [
             module(
                 newcomer.__name__,
-                newcomer.NEWEST,
+                newcomer.PYTHON,
                 "SEED=1",
                 f"ARGS=--quiet -n2 {set_of_files(seed, NEWCOMER_SETS)}",
             )
@@ -185,7 +185,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "lowest": [
             module(
                 newcomer.__name__,
-                newcomer.OLDEST,
+                newcomer.PYTHON,
                 "SEED=1",
                 "PINS=tests/pins/lowest.txt",
                 f"ARGS=--quiet -n2 {set_of_files(seed, LOWEST_SETS)} -m 'not full' {' '.join(WITH_LOWEST)}",

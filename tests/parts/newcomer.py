@@ -1,6 +1,6 @@
 """Runs `make test` as on a newcomer's machine: in a copy without `.git`, without root, in an empty environment.
 
-python -m tests.parts.newcomer 3.13 [ARGUMENT OF MAKE]...
+python -m tests.parts.newcomer 3.15 [ARGUMENT OF MAKE]...
 """
 
 import os
@@ -14,8 +14,8 @@ from pathlib import Path
 from tests.parts import history
 from tests.parts.commands import MAKE, NOT_RUN, ROOT
 
-OLDEST, NEWEST = "3.11", "3.15"
-"""The versions of Python that we support."""
+PYTHON = "3.15"
+"""The version of Python with which `.ci/run` tries this."""
 FOR_DOWNLOADS = ("PIP_", "SSL_CERT_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 """The beginnings of the variables that the installation keeps. The tests get none of them."""
 

@@ -22,8 +22,8 @@ def clone(tmp_path):
     return folder
 
 
-def make(folder, target):
-    command = ["make", target]
+def make(folder, *arguments):
+    command = ["make", *arguments]
     done = subprocess.run(
         command, cwd=folder, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True
     )
@@ -41,3 +41,21 @@ def test_a_clone_in_another_folder_says_what_to_do(clone, relocate):
     make(clone, "run")
     printed = make(relocate(clone, clone.with_name("other")), "run")
     assert "rm -rf .venv" in printed and "cluster start" not in printed
+
+
+def test_an_older_python_is_refused_with_the_cure(clone):
+    shutil.rmtree(clone / ".venv")
+    (python := clone / "python").write_text(
+        '#!/bin/sh\n[ "$1" = --version ] && echo Python 3.14.8\n'
+    )
+    python.chmod(0o755)
+    printed = make(clone, "PYTHON=./python", "run")
+    assert "Python 3.14.8 is too old: Coordinator needs Python 3.15" in printed
+    assert "PYTHON=python3.15" in printed and not (clone / ".venv").exists()
+
+
+def test_an_environment_of_an_older_python_is_refused_with_the_cure(clone):
+    (clone / ".venv/lib/python3.11").mkdir(parents=True)
+    printed = make(clone, "run")
+    assert "needs Python 3.15" in printed and "rm -rf .venv " in printed
+    assert "cluster start" not in printed
