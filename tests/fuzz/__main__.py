@@ -9,6 +9,7 @@ import os
 import sys
 import time
 import traceback
+from importlib.util import find_spec
 from pathlib import Path
 
 from tests.fuzz.target import Target
@@ -66,7 +67,13 @@ def fuzz(target: Target, seconds: int, folder: Path) -> None:
 def main(arguments: list[str]) -> None:
     name, *rest = arguments or [""]
     replays = bool(rest) and not rest[0].isdigit()
-    targets = load_targets(coverage=bool(name) and not replays)
+    fuzzes = bool(name) and not replays
+    if fuzzes and not find_spec("atheris"):
+        sys.exit(
+            "Atheris is not installed, and may have no build for this Python. Hypothesis can fuzz instead: "
+            f"make test-all PARTS=fuzz ARGS='-k \"longer and {name}\"'"
+        )
+    targets = load_targets(coverage=fuzzes)
     if name not in targets:
         sys.exit(f"{USAGE}\ntargets: {', '.join(targets)}")
     logging.disable(logging.CRITICAL)

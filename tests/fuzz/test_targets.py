@@ -4,13 +4,16 @@ Here, Hypothesis mutates valid inputs for a short time; `python -m tests.fuzz` c
 """
 
 import os
+import random
 import time
 import tracemalloc
+import warnings
 from collections.abc import Iterator
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as st
 
 from coordinator.consensus.snapshots import SnapshotStore
@@ -34,8 +37,11 @@ EXAMPLES = {
     "connection": 60,
 }
 SECONDS = int(os.environ.get("FUZZ_SECONDS", "30"))
-"""For how many seconds of CPU time each target is fuzzed with coverage."""
+"""For how many seconds of CPU time each target is fuzzed in the long test."""
 TIMEOUT_S = 8 * SECONDS + 60
+NO_ATHERIS = (
+    "Atheris did not run, because it is not installed for this Python. Hypothesis got its time."
+)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -47,7 +53,6 @@ def loop() -> Iterator[None]:
 @pytest.fixture(scope="module")
 def fuzzer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Python]:
     """Starts the fuzzer with all its modules already imported."""
-    pytest.importorskip("atheris", reason="pip install -e '.[fuzz]'")
     with Python(tmp_path_factory.mktemp("fuzzer"), "tests.fuzz.instrumented") as python:
         yield python
 
@@ -55,29 +60,31 @@ def fuzzer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Python]:
 by_target = pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 
 
-@by_target
-def test_seeds(target: Target) -> None:
-    for seed in target.seeds():
-        target.run(seed)
+def mutate(target: Target, examples: int, *, seeded_by: int | None = None) -> None:
+    """Runs a target with mutations of its seeds, which Hypothesis chooses."""
 
-
-@by_target
-def test_mutations_of_seeds(target: Target) -> None:
-    @settings(
-        max_examples=share(EXAMPLES.get(target.name, 80)),
-        database=None,
-        suppress_health_check=list(HealthCheck),
-    )
+    @settings(max_examples=examples, database=None, suppress_health_check=list(HealthCheck))
     @given(mutated(target.seeds()))
     def check(content: bytes) -> None:
         target.run(content)
 
-    check()
+    (check if seeded_by is None else seed(seeded_by)(check))()
+
+
+@by_target
+def test_seeds(target: Target) -> None:
+    for content in target.seeds():
+        target.run(content)
+
+
+@by_target
+def test_mutations_of_seeds(target: Target) -> None:
+    mutate(target, share(EXAMPLES.get(target.name, 80)))
 
 
 async def test_the_seeds_of_batches_form_batches() -> None:
-    assert all(check_together([OPENING, *wire.reads_of(seed)]) == 7 for seed in wire.batches())
-    assert sum([(await batches.serve(seed)).batches for seed in batches.seeds()]) > 10
+    assert all(check_together([OPENING, *wire.reads_of(each)]) == 7 for each in wire.batches())
+    assert sum([(await batches.serve(each)).batches for each in batches.seeds()]) > 10
 
 
 def test_a_small_snapshot_is_decompressed_in_parts() -> None:
@@ -98,8 +105,20 @@ def test_a_small_snapshot_is_decompressed_in_parts() -> None:
 
 @pytest.mark.full
 @pytest.mark.timeout(TIMEOUT_S + 60)
+@pytest.mark.filterwarnings(f"default:{NO_ATHERIS}")
 @by_target
-def test_with_coverage(target: Target, fuzzer: Python) -> None:
+def test_for_longer(target: Target, request: pytest.FixtureRequest) -> None:
+    """Fuzzes with Atheris. Where that has no build, Hypothesis gets its time, and a warning in the summary says so."""
+    if find_spec("atheris"):
+        fuzz_with_coverage(target, request.getfixturevalue("fuzzer"))
+        return
+    warnings.warn(NO_ATHERIS, stacklevel=1)
+    ends_at_s, seeds = time.process_time() + SECONDS, random.Random(os.environ.get("SEED"))
+    while time.process_time() < ends_at_s:
+        mutate(target, 5 * EXAMPLES.get(target.name, 80), seeded_by=seeds.getrandbits(32))
+
+
+def fuzz_with_coverage(target: Target, fuzzer: Python) -> None:
     # The folder is kept after this run: failing inputs must be examined, and the other inputs help the next run.
     folder = ROOT / ".fuzz" / target.name
     for old in folder.glob("*") if folder.exists() else ():
