@@ -22,6 +22,7 @@ async def client_program(
     *,
     inside: Sequence[str] = (),
     source: Path | None = None,
+    python: str = sys.executable,
 ) -> AsyncIterator[None]:
     """Runs the program during the block, and then appends its failures to `failures`.
 
@@ -29,7 +30,7 @@ async def client_program(
     must have imported the client library of the source tree in that folder.
     """
     program = await asyncio.create_subprocess_exec(
-        *(*inside, sys.executable, "-P", traffic.__file__, name, ",".join(endpoints)),
+        *(*inside, python, "-P", traffic.__file__, name, ",".join(endpoints)),
         env=environment,
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,

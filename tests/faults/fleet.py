@@ -51,6 +51,8 @@ class Fleet:
         self._environment = dict(environment or {})
         self.sources: dict[int, Path] = {}
         """Nodes that run another release, and the folders with its source."""
+        self.python_of_sources = sys.executable
+        """The Python that runs those nodes."""
         self.options: dict[int, Sequence[str]] = {}
         """Additional arguments of nodes."""
         self._joining: set[int] = set()
@@ -155,12 +157,14 @@ class Fleet:
         environment = dict(os.environ) | self._environment
         environment["FAULT_FSYNC_TRIGGER"] = str(self.trigger(number))
         environment["FAULT_DISK_TROUBLE"] = str(self._disk_trouble(number))
+        python = sys.executable
         if number in self.sources:
             environment |= releases.environment(self.sources[number])
+            python = self.python_of_sources
         self._started_s[number] = asyncio.get_running_loop().time()
         with self.log_path(number).open("ab") as log:
             self._running[number] = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", sick_node.__file__),
+                *(python, "-P", sick_node.__file__),
                 *self.arguments(number),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,

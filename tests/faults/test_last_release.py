@@ -1,4 +1,7 @@
-"""Upgrades from the last release node by node, downgrades, and upgrades again, while old and new clients run."""
+"""Upgrades from the last release node by node, downgrades, and upgrades again, while old and new clients run.
+
+The nodes and clients of the last release run on the oldest Python that it supports.
+"""
 
 import asyncio
 from functools import partial
@@ -9,6 +12,7 @@ import pytest
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
 from coordinator_client import aio
+from tests.clients import packages
 from tests.faults import releases
 from tests.faults.client_program import client_program
 from tests.faults.fleet import Fleet
@@ -26,6 +30,7 @@ from tests.faults.upgrade import (
     texts_of,
     wait_for_version,
 )
+from tests.parts import history
 from tests.support.certificates import Authority, MemberFiles
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
@@ -36,6 +41,51 @@ RELEASES = [
 """The releases, each with the version that it reports and its data format."""
 EXPIRY_S = 12.0
 """This time exceeds the TTLs of the registrations and locks of `traffic.py`, so they only last if they are renewed."""
+
+
+FOREIGN = (
+    "größe",
+    "e\u0301",
+    "İı",
+    "ключ",
+    "설정",
+    "\U0001f680",
+    "\U0001fa77",
+    "\u1c89",
+    "\U00011f50",
+)
+"""Names outside ASCII. The last three are an emoji, a capital letter and a digit that Python 3.11 does not know."""
+
+
+@pytest.fixture(scope="module")
+def python() -> str:
+    """Returns the last release's oldest Python, with the packages that this release has pinned."""
+    pins = history.git("show", f"{releases.V0_8_0}:deploy/constraints.txt")
+    if not pins:
+        pytest.skip(f"the history does not contain {releases.V0_8_0}")
+    python = str(packages.conda("python=3.11", "pip", name="python-3-11") / "python")
+    wanted = [line for line in pins.splitlines() if not line.startswith("#")]
+    packages.install(
+        [python, "-m", "venv", "venv"],
+        ["venv/bin/python", "-m", "pip", "install", "--quiet", "--no-input", *wanted],
+        into=(folder := packages.CACHE / f"release-{releases.V0_8_0}"),
+    )
+    return str(folder / "venv" / "bin" / "python")
+
+
+async def use_foreign_names(client: aio.Client, mark: str) -> None:
+    """Uses names outside ASCII in each part of the state, also in writes that fail and whose results are stored."""
+    for name in (f"{each}-{mark}" for each in FOREIGN):
+        key = f"/foreign/{name}"
+        await client.put(key, name)
+        await client.put(f"{key}/item-", "", sequence=True)
+        await client.put(f"/config/{name}/default.yaml", f"{name}: {name}")
+        await client.put(f"/services/foreign/instances/{name}", '{"address": "::1", "port": 80}')
+        with pytest.raises(aio.InvalidArgument, match="twice"):
+            await client.txn(then=[aio.Put(key, "1"), aio.Put(key, "2")])
+        await client.add_role(f"role-{mark}-{len(await client.roles())}")
+        await client.grant_permission((await client.roles())[-1].name, "read", key, prefix=True)
+        assert (await client.get(key)).text == name
 
 
 async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int) -> None:
@@ -49,7 +99,7 @@ async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int)
 
 @pytest.mark.parametrize(("release", "version", "held"), RELEASES)
 async def test_an_upgrade_and_the_way_back(
-    tmp_path: Path, release: str, version: str, held: int
+    tmp_path: Path, python: str, release: str, version: str, held: int
 ) -> None:
     old = releases.unpack(release, tmp_path / "old")
     if old is None:
@@ -59,7 +109,7 @@ async def test_an_upgrade_and_the_way_back(
         Fleet(tmp_path / "fleet", 3, proxied=False, environment=SMALL_JOURNAL) as fleet,
         aio.connect(fleet.endpoints, timeout_s=TIMEOUT_S) as client,
     ):
-        fleet.sources = dict.fromkeys(fleet.numbers, old)
+        fleet.sources, fleet.python_of_sources = dict.fromkeys(fleet.numbers, old), python
         await fleet.start()
         await fleet.wait_leader()
         await wait_for_version(fleet)
@@ -76,11 +126,16 @@ async def test_an_upgrade_and_the_way_back(
             # Each release installs a snapshot that the other release has sent.
             for leader, behind in ((1, 3), (2, 1)):
                 await lead(fleet, leader)
+                await use_foreign_names(client, f"{leader}a")
+                await fleet.wait_digests_equal()
                 await miss_entries(fleet, behind)
+                await use_foreign_names(client, f"{leader}b")
                 await fleet.wait_digests_equal()
             async with (
                 client_program("new", fleet.endpoints, failures),
-                client_program("old", fleet.endpoints, failures, releases.environment(old)),
+                client_program(
+                    "old", fleet.endpoints, failures, releases.environment(old), python=python
+                ),
             ):
                 for number in (2, 3):
                     await switch(fleet, number, None)
@@ -116,7 +171,7 @@ async def enable_auth(root: aio.Client) -> None:
 
 @pytest.mark.parametrize(("release", "version", "held"), RELEASES)
 async def test_the_way_there_and_back_with_tls_and_authentication(
-    tmp_path: Path, release: str, version: str, held: int
+    tmp_path: Path, python: str, release: str, version: str, held: int
 ) -> None:
     old, new = releases.unpack(release, tmp_path / "old"), releases.TOP
     if old is None:
@@ -164,7 +219,7 @@ async def test_the_way_there_and_back_with_tls_and_authentication(
             # The clients have no certificates, so only their passwords identify them.
             options = files.options("tls_", "peer_tls_")
             fleet.options[number] = [each for each in options if "--tls-client-ca" not in each]
-        fleet.sources = dict.fromkeys(fleet.numbers, old)
+        fleet.sources, fleet.python_of_sources = dict.fromkeys(fleet.numbers, old), python
         await fleet.start()
         await wait_for_status(fleet, [version] * 3, held)
         await enable_auth(root)
@@ -172,7 +227,9 @@ async def test_the_way_there_and_back_with_tls_and_authentication(
         program = partial(client_program, endpoints=fleet.endpoints, failures=failures)
         async with (
             program("new", environment=as_ann | releases.environment(new), source=new),
-            program("old", environment=as_ann | releases.environment(old), source=old),
+            program(
+                "old", environment=as_ann | releases.environment(old), source=old, python=python
+            ),
         ):
             await check_members(version, held)
             for source, running in ((None, BUILD), (old, version), (None, BUILD)):
