@@ -38,6 +38,7 @@ from coordinator_client import (
 )
 from coordinator_common.printing import visible
 from coordinator_common.subtrees.reach import EVERYTHING
+lazy from coordctl.key_hints import mention_keys_without_slash, mention_similar_key
 
 PAGE_KEYS_MIN = 256
 """The number of keys that a prefix listing fetches in its first request.
@@ -175,9 +176,6 @@ def get(
     with options().connect() as client:
 
         def hint() -> None:
-            # The import is deferred, because a read that finds its key should start quickly.
-            from coordctl.key_hints import mention_similar_key
-
             mention_similar_key(client, key, prefix=prefix, revision=revision, local=local)
 
         try:
@@ -321,8 +319,6 @@ def ls(path: bytes, revision: int, local: bool) -> None:
             *map(output.key, names),
         )
         if not path.strip(b"/"):
-            from coordctl.key_hints import mention_keys_without_slash
-
             mention_keys_without_slash(client, revision=revision, local=local)
 
 
@@ -423,8 +419,6 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> N
                 result = client.delete(key, prefix=prefix, prev=prev)
             revisions = [result.revision]
         if not result.deleted:
-            from coordctl.key_hints import mention_similar_key
-
             mention_similar_key(client, key, prefix=prefix)
     printer = options().printer
     if printer.as_json:

@@ -1,7 +1,5 @@
 """Formats results as tables and as JSON."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -10,9 +8,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rich.cells import cell_len
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from coordinator_client import (
     Change,
@@ -29,11 +29,7 @@ from coordinator_client import (
 from coordinator_client._services.instances import join_ports
 from coordinator_common.printing import json_line, spell_key, visible
 from coordinator_common.sizes import size_text
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from coordinator_client import Alarm, Member, MemberStatus, SessionRecord
+lazy from coordinator_client import Alarm, Member, MemberStatus, SessionRecord
 
 TABLE_PART_ROWS = 1000
 """The number of rows that are formatted together. Columns may become wider from one batch of rows to the next."""
@@ -59,8 +55,6 @@ class Printer:
 
     @cached_property
     def _console(self) -> Console:
-        from rich.console import Console  # This import takes longer than most commands.
-
         return Console(highlight=False)
 
     def json(self, document: Mapping[str, Any]) -> None:
@@ -87,8 +81,6 @@ class Printer:
         """Prints and flushes one line; line breaks in the text are escaped."""
         text = visible(text)
         if style and self._terminal:
-            from rich.text import Text
-
             self._console.print(Text(text, style=style), soft_wrap=True)
             sys.stdout.flush()
         else:

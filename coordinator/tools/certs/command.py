@@ -1,11 +1,9 @@
 """The command line `coordinator certs`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -25,9 +23,10 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_common.certificates.revoked import serial_number
 from coordinator_common.empty_arguments import Effect, Folder, report_empty
 from coordinator_common.printing import visible
-
-if TYPE_CHECKING:
-    from coordinator.tools.certs.authority import Described
+lazy from coordinator.tools.certs.authority import Described, Use, create_authority, describe, now
+lazy from coordinator.tools.certs.members import vitals_of_members
+lazy from coordinator.tools.certs.replacement import Replacement
+lazy from coordinator_common.contexts import IN_FOLDER, implied_context
 
 DAYS_MAX = 36_500
 COMMON_NAME_BYTES_MAX = 64
@@ -112,9 +111,6 @@ def ca_command(folder: Path, days: int, force: bool) -> None:
     place = CertificateFolder(folder)
     if not force:
         place.refuse_existing(AUTHORITY)
-    # This module is slow to import, so import it only when it is needed.
-    from coordinator.tools.certs.authority import create_authority
-
     issued = create_authority(days)
     pair = place.store(AUTHORITY, issued, replace=force)
     _report(pair.certificate, pair.key, f"{issued.expires:%Y-%m-%d}")
@@ -176,8 +172,6 @@ def show_command(paths: tuple[Path, ...]) -> None:
     For a folder, the command searches the folder and its direct subfolders. There, it shows a certificate NAME.pem only
     if the key file NAME.key is next to it.
     """
-    from coordinator.tools.certs.authority import now
-
     for path in paths:
         files = certificates_in(path) if path.is_dir() else [path]
         if not files:
@@ -214,8 +208,6 @@ def renew_command(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], 
     DIR is a folder of certificates, or a folder created by `coordinator init`. Without a NAME, all certificates are
     renewed, unless they are revoked or another CA signed them. The old certificates stay valid until they expire.
     """
-    from coordinator.tools.certs.authority import Use
-
     described = {file: _describe(file) for file in certificates_in(folder)}
     if unknown := set(names) - {found.name for found in described.values() if found.use}:
         raise ConfigError(f"{folder} has no certificate of {min(unknown)}")
@@ -242,8 +234,6 @@ def renew_command(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], 
 
 
 def _describe(file: Path) -> Described:
-    from coordinator.tools.certs.authority import describe
-
     try:
         return describe(read_file(file))
     except ValueError:
@@ -306,10 +296,6 @@ def replace_command(folder: Path, step: str, context: str | None, force: bool, d
     DIR, `switch` reissues all certificates with the new CA, and `finish` removes the old CA. A step is refused until
     all members use the files from the previous step. Each step may be repeated.
     """
-    from coordinator.tools.certs.members import vitals_of_members
-    from coordinator.tools.certs.replacement import Replacement
-    from coordinator_common.contexts import IN_FOLDER, implied_context
-
     chosen = context or ""
     if not chosen and ((admin := authority_of(folder).path) / IN_FOLDER).exists():
         chosen = str(admin.absolute())
@@ -337,8 +323,6 @@ def _issue(
     if not force:
         place.refuse_existing(file)
     authority = place.authority()
-    from coordinator.tools.certs.authority import Use
-
     issued = authority.issue(Use[kind.upper()], name, tuple(dict.fromkeys(hosts)), days)
     pair = place.store(file, issued, replace=force)
     _report(pair.certificate, pair.key, f"{issued.expires:%Y-%m-%d}")

@@ -1,24 +1,19 @@
 """A folder of certificates and keys. Each pair is NAME.pem and NAME.key; the CA's pair has the name `ca`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy from cryptography import x509
 
 from coordinator.certificates.revocation import LIST
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.revoked import identify_pem
 from coordinator_common.files import private
-
-if TYPE_CHECKING:
-    from cryptography import x509
-
-    from coordinator.tools.certs.authority import Authority, Issued
+lazy from coordinator.tools.certs.authority import Authority, Issued
 
 AUTHORITY = "ca"
 AUTHORITY_DAYS = 3650
@@ -50,8 +45,6 @@ class CertificateFolder:
 
     def authority(self) -> Authority:
         """Reads the authority that signs this folder's certificates."""
-        from coordinator.tools.certs.authority import Authority
-
         pair = self.pair(AUTHORITY)
         try:
             return Authority(pair.certificate.read_bytes(), pair.key.read_bytes())
@@ -107,8 +100,6 @@ class CertificateFolder:
                 raise ConfigError(f"can't read {certificate}: {error.strerror}") from None
             except ConfigError as error:
                 raise ConfigError(f"can't revoke {certificate}: {error}") from None
-        from cryptography import x509
-
         lists = {each.issuer: text for text, each in self._lists()}
         own = authority.revoke(numbers, lists.pop(authority.certificate.subject, None))
         # Keep the CRL of an earlier CA for as long as that CA is trusted.
@@ -118,8 +109,6 @@ class CertificateFolder:
 
     def is_revoked(self, file: Path) -> bool:
         """Returns whether the certificate in a file is on this folder's CRL, or marked by `coordctl cert revoke`."""
-        from cryptography import x509
-
         content = read_file(file)
         found = x509.load_pem_x509_certificate(content)
         return identify_pem(content).copy_beside(file).exists() or any(
@@ -130,8 +119,6 @@ class CertificateFolder:
 
     def _lists(self) -> list[tuple[bytes, x509.CertificateRevocationList]]:
         """Returns each of the folder's CRLs as a pair of its PEM text and its parsed form."""
-        from cryptography import x509
-
         if not (file := self.path / REVOKED).exists():
             return []
         with contextlib.suppress(ValueError, x509.InvalidVersion):

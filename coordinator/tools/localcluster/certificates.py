@@ -1,16 +1,12 @@
 """The certificates of a local cluster with TLS, which are created in its folder."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from coordinator.errors import ConfigError
 from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder, Pair
 from coordinator.tools.localcluster.layout import HOST, ClusterError, Node
-
-if TYPE_CHECKING:
-    from coordinator_common.certificates.tls import Tls
+lazy from coordinator.tools.certs.authority import Use, create_authority
+lazy from coordinator_common.certificates.tls import Tls
 
 FOLDER = "certs"
 DAYS = 3650
@@ -19,8 +15,6 @@ USER = "admin"
 
 def prepare(folder: Path, node: Node) -> None:
     """Creates the CA, the node's certificate and the certificate of `USER`, unless they exist. Raises ClusterError."""
-    from coordinator.tools.certs.authority import Use, create_authority  # slow to import
-
     place = CertificateFolder(folder / FOLDER)
     try:
         if not _exists(place.pair(AUTHORITY)):
@@ -55,8 +49,6 @@ def serve_options(node: Node) -> list[str]:
 
 def client_tls(folder: Path) -> Tls:
     """Returns the TLS settings for clients of the cluster."""
-    from coordinator_common.certificates.tls import Tls  # slow to import
-
     place = CertificateFolder(folder / FOLDER)
     user = place.pair(f"user-{USER}")
     return Tls(place.pair(AUTHORITY).certificate, user.certificate, user.key)

@@ -1,13 +1,10 @@
 """The operations on a local cluster. Each updates cluster.json."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from coordinator.consensus import file_names
 from coordinator.tools.localcluster import certificates, launch
@@ -22,9 +19,7 @@ from coordinator.tools.localcluster.layout import (
     port_of,
     require_free_ports,
 )
-
-if TYPE_CHECKING:
-    from coordinator.tools.localcluster.probe import Probe
+lazy from coordinator.tools.localcluster.probe import Probe
 
 NODES_DEFAULT = 3
 BASE_PORT_DEFAULT = 2379
@@ -199,10 +194,6 @@ class LocalCluster:
 
     def probe(self) -> Probe:
         """Returns connections to the nodes, with TLS if they use it."""
-        from coordinator.tools.localcluster.probe import (
-            Probe,  # slow to import, and most operations don't need it
-        )
-
         tls = self.folder.launch.tls
         return Probe(certificates.client_tls(self.folder.path) if tls else None)
 

@@ -28,6 +28,7 @@ from coordinator.tools.localcluster.terminal import (
 )
 from coordinator_common import standard_streams
 from coordinator_common.empty_arguments import Effect, EffectOf, Folder
+lazy from coordinator.tools.localcluster.probe import BUSY_TIMEOUT_S, ROLES
 
 FOREGROUND_POLL_S = 0.1
 DIM = 2
@@ -173,8 +174,6 @@ def stop_command(cluster: LocalCluster) -> None:
 @in_folder(Effect.READS)
 def status_command(cluster: LocalCluster) -> None:
     """Shows each node's process state, and the status that the node reports."""
-    from coordinator.tools.localcluster.probe import BUSY_TIMEOUT_S, ROLES  # slow to import
-
     cluster.refresh()
     if not cluster.nodes:
         raise ClusterError(f"there is no cluster in {cluster.folder.path}")

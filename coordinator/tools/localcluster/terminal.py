@@ -12,6 +12,7 @@ from typing import BinaryIO
 from coordinator.tools.localcluster.certificates import client_tls
 from coordinator.tools.localcluster.layout import Node, default_folder
 from coordinator_common.standard_streams import drop_output
+lazy from coordinator_common.certificates.tls import VARIABLES
 
 COLOURS = (36, 33, 35, 32, 34, 31)
 """Colour codes for the prefixes of nodes, used in turn (ECMA-48, select graphic rendition)."""
@@ -126,8 +127,6 @@ def instructions(nodes: Sequence[Node], leader: str, *, tls: bool = False) -> st
 
 def _export_tls(folder: Path) -> str:
     """Returns the shell commands that configure TLS for coordctl in another terminal."""
-    from coordinator_common.certificates.tls import VARIABLES  # slow to import
-
     files = client_tls(folder)
     exported = "".join(
         f"  export {VARIABLES[field]}={shlex.quote(str(getattr(files, field)))}\n"

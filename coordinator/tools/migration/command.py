@@ -20,6 +20,16 @@ from coordinator.tools.migration.transfer import Options, Transfer
 from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.certificates.tls import Secured, Tls, secured
+lazy from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME
+lazy from coordinator.tools.migration.consul import Consuls
+lazy from coordinator.tools.migration.consul_api import Api
+lazy from coordinator.tools.migration.ensemble import BUILT_IN, connected, is_within
+lazy from coordinator.tools.migration.ensemble_identity import Servers
+lazy from coordinator.tools.migration.etcd import Stores
+lazy from coordinator.tools.migration.etcd_store import Store
+lazy from coordinator.tools.migration.znode_export import Exporter
+lazy from coordinator.tools.migration.znode_import import Restorer
+lazy from coordinator.tools.migration.znodes import Trees
 
 EXIT_FAILED = 1
 DEFAULT = "127.0.0.1:2379"
@@ -310,9 +320,6 @@ def login(user: str | None, variable: str) -> tuple[str, str] | None:
 
 @contextlib.contextmanager
 def etcd(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> Iterator[Systems]:
-    from coordinator.tools.migration.etcd import Stores
-    from coordinator.tools.migration.etcd_store import Store
-
     def store(side: Side, user: tuple[str, str] | None) -> Store:
         diagnose = partial(side.diagnose, GRPC)
         return Store(side.name, side.endpoints, side.encryption, user, diagnose)
@@ -330,13 +337,6 @@ def etcd(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> It
 def zookeeper(
     ours: Side, theirs: Side, given: dict[str, Any], importing: bool
 ) -> Iterator[Systems]:
-    from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME
-    from coordinator.tools.migration.ensemble import BUILT_IN, connected, is_within
-    from coordinator.tools.migration.ensemble_identity import Servers
-    from coordinator.tools.migration.znode_export import Exporter
-    from coordinator.tools.migration.znode_import import Restorer
-    from coordinator.tools.migration.znodes import Trees
-
     def root_of(side: Side) -> str:
         names = [name for name in f"{side.chroot}/{given['path']}".split("/") if name]
         path = "/" + "/".join(names)
@@ -370,9 +370,6 @@ def zookeeper(
 
 @contextlib.contextmanager
 def consul(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> Iterator[Systems]:
-    from coordinator.tools.migration.consul import Consuls
-    from coordinator.tools.migration.consul_api import Api
-
     def api(side: Side, headers: dict[str, str]) -> Api:
         context = None if side.encryption is None else side.encryption.context.get()
         if context is not None:
