@@ -74,12 +74,15 @@ def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
     """Returns the subject and the claims of a JWT. Raises RequestError unless the JWT is valid at the time `now_s`."""
     import jwt
 
+    allowed = [each for each in trust.algorithms or ALGORITHMS if each in ALGORITHMS]
     for key in map(_public_key, trust.keys):
         try:
+            if (algorithm := jwt.get_unverified_header(token).get("alg")) not in allowed:
+                raise ValueError("the auth method does not allow its algorithm")
             found = jwt.decode(
                 token,
-                key,
-                algorithms=[each for each in trust.algorithms or ALGORITHMS if each in ALGORITHMS],
+                jwt.Key.load(key, algorithm),
+                algorithms=allowed,
                 issuer=trust.issuer or None,
                 # If no audience is configured, a JWT that names an audience is refused.
                 audience=trust.audiences or None,
@@ -92,8 +95,8 @@ def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
                 },
             )
             _check_times(found, now_s, trust.leeway_s)
-        except jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError:
-            # Try the next key. These errors also occur if this key's type doesn't fit the algorithm.
+        except jwt.InvalidSignatureError, jwt.InvalidKeyError:
+            # Try the next key. The second error occurs if this key's type doesn't fit the algorithm.
             continue
         except (jwt.PyJWTError, ValueError, OverflowError, RecursionError) as error:
             raise refused(f"the JWT is not valid: {str(error)[:200]}") from None

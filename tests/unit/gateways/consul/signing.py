@@ -17,4 +17,5 @@ def pem_of(key):
 def signed(key=KEY, algorithm="ES256", **changes):
     claims = {"iss": "ci", "aud": "consul", "sub": "build", "exp": time.time() + 3600}
     claims |= {"job": {"name": "web"}, "groups": ["shop"]} | changes
+    key = key and jwt.Key.load(key, algorithm)
     return jwt.encode({k: v for k, v in claims.items() if v is not None}, key, algorithm)
