@@ -74,7 +74,8 @@ def python() -> str:
 
 
 async def use_foreign_names(client: aio.Client, mark: str) -> None:
-    """Uses names outside ASCII in each part of the state, also in writes that fail and whose results are stored."""
+    """Uses names outside ASCII in keys, documents, instances and grants, and in a write that fails."""
+    await client.add_role(mark)
     for name in (f"{each}-{mark}" for each in FOREIGN):
         key = f"/foreign/{name}"
         await client.put(key, name)
@@ -82,9 +83,8 @@ async def use_foreign_names(client: aio.Client, mark: str) -> None:
         await client.put(f"/config/{name}/default.yaml", f"{name}: {name}")
         await client.put(f"/services/foreign/instances/{name}", '{"address": "::1", "port": 80}')
         with pytest.raises(aio.InvalidArgument, match="twice"):
-            await client.txn(then=[aio.Put(key, "1"), aio.Put(key, "2")])
-        await client.add_role(f"role-{mark}-{len(await client.roles())}")
-        await client.grant_permission((await client.roles())[-1].name, "read", key, prefix=True)
+            await client.txn().then(aio.Put(key, "1"), aio.Put(key, "2")).commit()
+        await client.grant_permission(mark, "read", key, prefix=True)
         assert (await client.get(key)).text == name
 
 
