@@ -25,12 +25,17 @@ from coordinator_client import (
     Key,
     KeyValue,
     KeyVersion,
+    LimitExceeded,
+    Prefix,
     Put,
 )
-from coordinator_common.configuration.changes import differences, show_difference
+from coordinator_common.configuration.changes import differences, rollback_plan, show_difference
 from coordinator_common.configuration.keys import ROOT, prefix_of
 
 HISTORY_TIMEOUT_S = 30.0
+
+ATTEMPTS_MAX = 10
+"""How often a rollback is planned, if others change the configuration at the same time."""
 
 
 _document_option = click.option(
@@ -183,29 +188,38 @@ def rollback(application: str, revision: int, document: bytes | None, wait: bool
 
     If a version that would be restored is no longer in the cluster's history, the command changes nothing and exits
     with 1. Deleted documents that belonged to a session are not restored.
+
+    If somebody changes the configuration at the same time, the command reads it again and undoes that change too. In an
+    application with more keys than an ordinary transaction takes, a key that is added at that moment may remain.
     """
     _check_document(application, document)
     with options().connect() as client:
-        now = _read(client, application, document)
-        sessions = {kv.key: kv.session for kv in now}
         then = _read(client, application, document, revision)
-        # Don't restore a deleted document that was attached to a session (a lease). It would come back without the
-        # session, and so would never expire.
-        lasting = [kv for kv in then if not kv.session or kv.key in sessions]
-        changes = differences(_entries(now), _entries(lasting))
-        operations = [
-            Delete(name) if value is None else Put(name, value, sessions.get(name))
-            for name, (_, value) in changes.items()
-        ]
-        known = {kv.key: kv.mod_revision for kv in now}
-        same = [Key(name).mod_revision == known.get(name, 0) for name in changes]
-        done = client.txn().when(*same).then(*operations).commit(bulk=True)
+        for _ in range(ATTEMPTS_MAX):
+            now = _read(client, application, document)
+            changes = rollback_plan(now, then)
+            sessions = {kv.key: kv.session for kv in now}
+            operations = [
+                Delete(name) if value is None else Put(name, value, sessions.get(name))
+                for name, value in changes.items()
+            ]
+            scope = Key(document) if document else Prefix(prefix_of(application))
+            nothing_new = scope.mod_revision <= max((kv.mod_revision for kv in now), default=0)
+            same = [Key(kv.key).mod_revision == kv.mod_revision for kv in now]
+            try:
+                done = client.txn().when(nothing_new, *same).then(*operations).commit(bulk=True)
+            except LimitExceeded:
+                # Only a transaction of single keys may exceed the usual number of operations.
+                absent = [Key(name).missing() for name in changes if name not in sessions]
+                done = client.txn().when(*absent, *same).then(*operations).commit(bulk=True)
+            if done.succeeded:
+                break
         check_unchanged(done.succeeded)
         printer = options().printer
         if printer.as_json:
             printer.json({"revision": done.revision, "keys": list(map(output.name_json, changes))})
         else:
-            for name, (_, value) in changes.items():
+            for name, value in changes.items():
                 printer.line(f"{'deleted' if value is None else 'restored'} {output.key(name)}")
             printer.line(f"revision {done.revision}")
         if changes:

@@ -10,6 +10,20 @@ SPRING = "tests/unit/features/configuration/test_spring.py"
 
 MUTATIONS = [
     Mutation(
+        "a-rollback-notices-an-added-document",
+        "client/coordctl/config_history.py",
+        "when(nothing_new, *same)",
+        "when(*same)",
+        "tests/unit/cli/test_config_history.py",
+    ),
+    Mutation(
+        "a-rollback-notices-a-deleted-document",
+        "client/coordctl/config_history.py",
+        "when(nothing_new, *same)",
+        "when(nothing_new)",
+        "tests/unit/cli/test_config_history.py",
+    ),
+    Mutation(
         "invalid-text-is-not-garbled",
         f"{CLIENT}/text.py",
         "content.decode(json.detect_encoding(content))",

@@ -1,13 +1,25 @@
 """Compares two states of an application's configuration keys."""
 
 import difflib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Protocol
 
 from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration.documents import read_properties
 from coordinator_common.configuration.names import Name
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.sizes import size_text
+
+
+class Stored(Protocol):
+    """A key as the server or the client has read it."""
+
+    @property
+    def key(self) -> bytes: ...
+    @property
+    def value(self) -> bytes: ...
+    @property
+    def session(self) -> int | None: ...
 
 
 def differences(
@@ -19,6 +31,20 @@ def differences(
         for key in sorted({*before, *after})
         if before.get(key) != after.get(key)
     }
+
+
+def rollback_plan(now: Iterable[Stored], then: Iterable[Stored]) -> dict[bytes, bytes | None]:
+    """Returns the values that turn the keys `now` into the keys `then`, in key order. None means a deletion.
+
+    A deleted key that belonged to a session is not restored. It would come back without the session, and so would never
+    expire.
+
+    The plan holds only while all keys in `now` are unchanged and no key is added, because documents override each
+    other. Otherwise the result would be a configuration that nobody has ever seen.
+    """
+    present = {kv.key: kv.value for kv in now}
+    lasting = {kv.key: kv.value for kv in then if not kv.session or kv.key in present}
+    return {key: value for key, (_, value) in differences(present, lasting).items()}
 
 
 def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iterator[str]:

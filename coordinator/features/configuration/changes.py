@@ -50,7 +50,7 @@ from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.configuration.changes import differences, loses_changes
+from coordinator_common.configuration.changes import differences, loses_changes, rollback_plan
 from coordinator_common.configuration.keys import Place, faults_of, place_of, prefix_of
 from coordinator_common.configuration.rollouts import NEXT, NextVersion, read_next
 
@@ -222,16 +222,9 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
         revision = call.node.state.revision
         now = read_all(call.node, selector)
         Conditions.of(call.request).require(etag_of_keys(now))
-        # Skip deleted documents that belonged to a session. They would be restored without the session, and so would
-        # never expire.
-        present = {kv.key for kv in now}
-        then = [
-            kv
-            for kv in read_all(call.node, selector, body.revision)
-            if not kv.session or kv.key in present
-        ]
+        then = read_all(call.node, selector, body.revision)
         puts, deletes = [], []
-        for key, (_, value) in differences(_values(now), _values(then)).items():
+        for key, value in rollback_plan(now, then).items():
             if value is None:
                 deletes.append(DeleteRange(Selector(key)))
             else:
