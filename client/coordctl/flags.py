@@ -205,15 +205,15 @@ def list_flags(stale: float | None) -> None:
 
 
 def is_stale(client: Client, found: Flag, evaluated_s: float | None, before_s: float) -> bool:
-    """Returns whether a flag can probably be deleted.
+    """Returns whether a flag can probably be deleted."""
 
-    The flag must be unchanged since the Unix time `before_s`. It must also give all users the same value, or not have
-    been evaluated since that time.
-    """
-    if not found.constant and (evaluated_s or 0.0) >= before_s:
-        return False
-    (last,) = client.history(ROOT + found.key, limit=1)
-    return last.time is not None and last.time.timestamp() < before_s
+    def written_s() -> float | None:
+        (last,) = client.history(ROOT + found.key, limit=1)
+        return None if last.time is None else last.time.timestamp()
+
+    return use.is_stale(
+        before_s, constant=found.constant, evaluated_s=evaluated_s, written_s=written_s
+    )
 
 
 def describe(found: Flag, evaluated_s: float | None) -> dict[str, Any]:

@@ -86,6 +86,13 @@ MUTATIONS = [
         f"{TESTS}/test_lowering.py",
     ),
     Mutation(
+        "a-clock-that-was-ahead-hides-no-stale-flag",
+        "client/coordinator_common/flags/use.py",
+        "min(stamp_s, known_since_s)",
+        "stamp_s",
+        "tests/unit/common/flags/test_staleness.py",
+    ),
+    Mutation(
         "the-end-of-a-rollout-undoes-no-later-change",
         "coordinator/features/configuration/changes.py",
         "kv is not None and not body.overwrite",

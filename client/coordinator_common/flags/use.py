@@ -1,6 +1,7 @@
 """Records when each flag was last evaluated, as a timestamp that clients and nodes write to a separate key."""
 
-from collections.abc import Iterable, Mapping
+import math
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 
 ROOT = "/flags-evaluated/"
@@ -33,3 +34,25 @@ def outdated(names: Iterable[str], known: Mapping[str, bytes], now_s: float) -> 
         for name in sorted(names)
         if (before_s := read_time(known.get(name, b""))) is None or now_s - before_s > RENEW_S
     ]
+
+
+def is_stale(
+    before_s: float,
+    *,
+    constant: bool,
+    evaluated_s: float | None,
+    written_s: Callable[[], float | None],
+    known_since_s: float = math.inf,
+) -> bool:
+    """Returns whether a flag can probably be deleted.
+
+    The flag must be unchanged since the time `before_s`. It must also give all users the same value (`constant`), or
+    not have been evaluated since that time. `written_s` looks up the timestamp of its last write, if there is one.
+
+    That timestamp may come from a clock that was ahead. So a node also passes since when it has known the write, and
+    the earlier time counts.
+    """
+    if not constant and (evaluated_s or 0.0) >= before_s:
+        return False
+    stamp_s = written_s()
+    return stamp_s is not None and min(stamp_s, known_since_s) <= before_s

@@ -86,7 +86,7 @@ from coordinator_common.flags.rollouts import (
 )
 from coordinator_common.flags.table import Record
 from coordinator_common.flags.targeting import by_clock
-from coordinator_common.flags.use import read_time
+from coordinator_common.flags.use import is_stale, read_time
 from coordinator_common.flags.values import user_id
 
 _CONDITIONS = ("If-Match", "If-None-Match")
@@ -730,18 +730,15 @@ class FlagApi:
         return read_time(kv.value)
 
     def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
-        """Returns whether a flag can probably be deleted.
-
-        The flag must be unchanged since `before_s`. It must also be constant, invalid, or unused since that time.
-        """
+        """Returns whether a flag can probably be deleted. An invalid flag counts as constant."""
         stamp, node = stored.kv.stamp, self._node
-        # The write's timestamp may come from a clock that was ahead. So also derive the time of the write from how long
-        # this node has known the revision, and use the earlier of the two times.
-        latest_ms = node.clock.now_ms() - node.ages.age_ms(stored.kv.mod_revision)
-        if stamp is None or min(stamp.time_ms, latest_ms) / 1000 > before_s:
-            return False
-        constant = stored.flag is None or stored.flag.constant
-        return constant or (self._evaluated_s(stored) or 0.0) < before_s
+        return is_stale(
+            before_s,
+            constant=stored.flag is None or stored.flag.constant,
+            evaluated_s=self._evaluated_s(stored),
+            written_s=lambda: None if stamp is None else stamp.time_ms / 1000,
+            known_since_s=(node.clock.now_ms() - node.ages.age_ms(stored.kv.mod_revision)) / 1000,
+        )
 
     def _describe(self, stored: StoredFlag, kind: type[Any]) -> Any:
         """Returns the JSON form of a flag, as an instance of `kind`."""
