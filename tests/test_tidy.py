@@ -245,7 +245,7 @@ def test_the_tests_of_the_client_mirror_its_folders() -> None:
         ("ways_out.rules", "coordinator.gateways.zookeeper.sessions", False),
         ("api.kv", "coordinator_client.pb.kv_pb2", True),
         ("api.kv", "coordinator_client.connect", False),
-        ("node.messages", "coordinator_common.diagnosis.facts.Vitals", False),
+        ("node.messages", "coordinator_common.diagnosis.rules.Finding", False),
         ("server.server", "coordinator.consensus.engine.raft", True),
         ("server.server", "coordinator.gateways.redis.gateway", False),
         ("server.host", "coordinator.gateways.redis.gateway", False),

@@ -9,7 +9,6 @@ from heapq import nlargest
 from msgspec.structs import replace
 
 from coordinator.access.user_quotas import QuotaStatus
-from coordinator.node import messages
 from coordinator_common.diagnosis.facts import QuotaUse, Vitals
 from coordinator_common.printing import spell_key
 
@@ -18,7 +17,7 @@ RESOURCES = ("keys", "size_bytes", "sessions")
 """The limits of a quota that the report covers. Their usage is the same on all members."""
 
 
-def without_details[VitalsT: (Vitals, messages.Vitals)](vitals: VitalsT, user: str) -> VitalsT:
+def without_details(vitals: Vitals, user: str) -> Vitals:
     """Returns a member's health data with key names and the texts of backup and reload errors hidden.
 
     The error texts are hidden because they may contain file names. Of the tight limits, only those of `user` and of the

@@ -23,7 +23,6 @@ from coordinator.node.messages import (
     Renewal,
     SubscriberQuestion,
     SubscriberReport,
-    Vitals,
 )
 from coordinator.node.reads.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchStream
@@ -37,7 +36,7 @@ from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, Result, TxnResult
 from coordinator.state.stamp_time import StampTime
 from coordinator.state.znodes.reads import Znodes
-from coordinator_common.diagnosis.facts import Examination
+from coordinator_common.diagnosis.facts import Examination, Vitals
 
 AnswerDelegated = Callable[[Any], Awaitable[DelegatedReport | None]]
 

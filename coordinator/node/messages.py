@@ -4,6 +4,8 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from coordinator_common.diagnosis.facts import Seconds, Vitals
+
 MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
@@ -230,112 +232,6 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Whether to reply with an `AgeReport`, too. Members of earlier releases ignore it."""
     delegated: Delegated | None = None
     """If set, asks for a `DelegatedReport`, too. Members of earlier releases ignore it, and reply without a report."""
-
-
-Seconds = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)]
-"""A duration, or a time since 1970. The bounds make the decoder reject infinite values from other members."""
-
-
-class Certificate(msgspec.Struct, frozen=True, kw_only=True):
-    """A file of certificates that a member uses."""
-
-    setting: str = ""
-    expires_s: Seconds = 0.0
-    warn_s: Seconds = 0.0
-    missing_host: str = ""
-    authorities: tuple[str, ...] = ()
-    id: str = ""
-    revoked: bool = False
-    issuer_ids: tuple[str, ...] = ()
-    expiring_authority: str = ""
-    parents: tuple[str, ...] = ()
-    intermediates: tuple[str, ...] = ()
-    fault: str = ""
-    reload_error: str = ""
-
-
-class Backups(msgspec.Struct, frozen=True, kw_only=True):
-    """The scheduled backups of a member."""
-
-    interval_s: Seconds = 0.0
-    newest_s: Seconds = 0.0
-    error: str = ""
-
-
-class Postponement(msgspec.Struct, frozen=True, kw_only=True):
-    """A summary of the sessions whose expiry the leader postpones for the same cause."""
-
-    cause: str = ""
-    member: int = 0
-    sessions: int = 0
-    delay_s: Seconds = 0.0
-
-
-class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
-    """A range of keys that etcd clients read or delete in one call, and whose size is near the limit for one call."""
-
-    start: str = ""
-    deleted: bool = False
-    assumed: bool = False
-    used: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    limit: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-
-
-class SkippedKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that the service catalog can't use and therefore skips, with the reason.
-
-    The key either belongs to a third-party service registry that stores its data through etcd's API, or is the entry
-    that tells the catalog to read such a registry.
-    """
-
-    key: str = ""
-    reason: str = ""
-    total: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-
-
-class TightLimit(msgspec.Struct, frozen=True, kw_only=True):
-    """A limit that is nearly used up, or that has recently refused a request."""
-
-    kind: str = ""
-    user: str = ""
-    prefix: str = ""
-    resource: str = ""
-    used: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    limit: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    refused_for_s: Seconds | None = None
-
-
-class Vitals(msgspec.Struct, frozen=True, kw_only=True):
-    """The facts that a member reports about its own health.
-
-    `ExamineResponse` in cluster.proto describes the fields.
-    """
-
-    version: str = ""
-    format: int = 0
-    format_max: int = 0
-    format_held: bool = False
-    time_s: Seconds = 0.0
-    stamps_ahead_s: Seconds = 0.0
-    uptime_s: Seconds = 0.0
-    connected: tuple[int, ...] = ()
-    sync_s: Seconds = 0.0
-    disk_free_bytes: int | None = None
-    disk_free_bytes_min: int = 0
-    certificates: tuple[Certificate, ...] = ()
-    backups: Backups | None = None
-    postponements: tuple[Postponement, ...] = ()
-    large_ranges: tuple[LargeRange, ...] = ()
-    skipped_keys: tuple[SkippedKey, ...] = ()
-    staleness_s: Seconds | None = None
-    trouble: str = ""
-    waiting_share: Annotated[float, msgspec.Meta(ge=0, le=1e12)] = 0.0
-    settings: dict[str, str] = msgspec.field(default_factory=dict)
-    revocations_revision: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    listens_elsewhere: str = ""
-    lookup_fault: str = ""
-    memory_limit_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    tight_limits: tuple[TightLimit, ...] = ()
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):

@@ -69,7 +69,7 @@ PACKAGES = {
     ),
     "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
-    "node.messages": allow("", "msgspec"),
+    "node.messages": allow("", "msgspec coordinator_common.diagnosis.facts"),
     "serving": allow(
         f"errors state.consul.sessions state.digest state.past state.transaction state.view work {NODE}",
         "msgspec structlog coordinator_common.subtrees.kinds",

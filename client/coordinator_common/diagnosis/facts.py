@@ -3,18 +3,24 @@
 `ExamineResponse` in cluster.proto has the same fields, and describes them. Each field has protobuf's default value.
 """
 
-from msgspec import Struct, field
+from typing import Annotated
+
+from msgspec import Meta, Struct, field
 
 FULL_SHARE = 0.9
 """The share of a quota that may be used before there is a warning."""
+
+Seconds = Annotated[float, Meta(ge=-1e12, le=1e12)]
+"""A duration, or a time since 1970. The bounds make the decoder reject infinite values from other members."""
+Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
 class Certificate(Struct, frozen=True, kw_only=True):
     """A file of certificates that a member uses."""
 
     setting: str = ""
-    expires_s: float = 0.0
-    warn_s: float = 0.0
+    expires_s: Seconds = 0.0
+    warn_s: Seconds = 0.0
     missing_host: str = ""
     authorities: tuple[str, ...] = ()
     id: str = ""
@@ -30,8 +36,8 @@ class Certificate(Struct, frozen=True, kw_only=True):
 class Backups(Struct, frozen=True, kw_only=True):
     """The scheduled backups of a member."""
 
-    interval_s: float = 0.0
-    newest_s: float = 0.0
+    interval_s: Seconds = 0.0
+    newest_s: Seconds = 0.0
     error: str = ""
 
 
@@ -41,7 +47,7 @@ class Postponement(Struct, frozen=True, kw_only=True):
     cause: str = ""
     member: int = 0
     sessions: int = 0
-    delay_s: float = 0.0
+    delay_s: Seconds = 0.0
 
 
 class LargeRange(Struct, frozen=True, kw_only=True):
@@ -50,8 +56,8 @@ class LargeRange(Struct, frozen=True, kw_only=True):
     start: str = ""
     deleted: bool = False
     assumed: bool = False
-    used: int = 0
-    limit: int = 0
+    used: Count = 0
+    limit: Count = 0
 
 
 class SkippedKey(Struct, frozen=True, kw_only=True):
@@ -63,7 +69,7 @@ class SkippedKey(Struct, frozen=True, kw_only=True):
 
     key: str = ""
     reason: str = ""
-    total: int = 0
+    total: Count = 0
 
 
 class TightLimit(Struct, frozen=True, kw_only=True):
@@ -73,23 +79,27 @@ class TightLimit(Struct, frozen=True, kw_only=True):
     user: str = ""
     prefix: str = ""
     resource: str = ""
-    used: int = 0
-    limit: int = 0
-    refused_for_s: float | None = None
+    used: Count = 0
+    limit: Count = 0
+    refused_for_s: Seconds | None = None
 
 
 class Vitals(Struct, frozen=True, kw_only=True):
-    """A member's report on its own state."""
+    """A member's report on its own state.
+
+    Members also send it to each other, as a map. So the fields of this class and of its parts must keep their names and
+    types, and a new field needs a default.
+    """
 
     version: str = ""
     format: int = 0
     format_max: int = 0
     format_held: bool = False
-    time_s: float = 0.0
-    stamps_ahead_s: float = 0.0
-    uptime_s: float = 0.0
+    time_s: Seconds = 0.0
+    stamps_ahead_s: Seconds = 0.0
+    uptime_s: Seconds = 0.0
     connected: tuple[int, ...] = ()
-    sync_s: float = 0.0
+    sync_s: Seconds = 0.0
     disk_free_bytes: int | None = None
     disk_free_bytes_min: int = 0
     certificates: tuple[Certificate, ...] = ()
@@ -97,14 +107,14 @@ class Vitals(Struct, frozen=True, kw_only=True):
     postponements: tuple[Postponement, ...] = ()
     large_ranges: tuple[LargeRange, ...] = ()
     skipped_keys: tuple[SkippedKey, ...] = ()
-    staleness_s: float | None = None
+    staleness_s: Seconds | None = None
     trouble: str = ""
-    waiting_share: float = 0.0
+    waiting_share: Annotated[float, Meta(ge=0, le=1e12)] = 0.0
     settings: dict[str, str] = field(default_factory=dict)
-    revocations_revision: int = 0
+    revocations_revision: Count = 0
     listens_elsewhere: str = ""
     lookup_fault: str = ""
-    memory_limit_bytes: int = 0
+    memory_limit_bytes: Count = 0
     tight_limits: tuple[TightLimit, ...] = ()
 
     @property

@@ -8,17 +8,21 @@ import msgspec
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.interface import MemberStatus, Node
-from coordinator.node.messages import Vitals
 from coordinator.node.serving.clone import is_clone
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
-from coordinator_common.diagnosis import facts
-from coordinator_common.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
+from coordinator_common.diagnosis.facts import (
+    Backups,
+    Examination,
+    ExaminedMember,
+    RaisedAlarm,
+    Vitals,
+)
 
 
 def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:
     """Returns a member's vitals: the facts that it reports about its own health."""
-    found = facts.Vitals(
+    return Vitals(
         version=BUILD,
         format=node.state.version,
         format_max=VERSION,
@@ -31,21 +35,20 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         disk_free_bytes=node.disk_free_bytes,
         disk_free_bytes_min=node.limits.disk_free_bytes_min,
         certificates=tuple(measures.certificates()),
-        backups=msgspec.convert(measures.backups, facts.Backups | None, from_attributes=True),
+        backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
         postponements=tuple(measures.postponements()),
         large_ranges=tuple(measures.large_ranges()),
         skipped_keys=tuple(measures.skipped_keys()),
         staleness_s=node.freshness.age_s,
         trouble=node.trouble,
         waiting_share=waiting_share,
-        settings=measures.settings,
+        settings=dict(measures.settings),
         revocations_revision=measures.revocations_revision(),
         listens_elsewhere=measures.listens_elsewhere(),
         lookup_fault=measures.lookup_fault(),
         memory_limit_bytes=measures.memory_limit_bytes(),
         tight_limits=tuple(measures.tight_limits()),
     )
-    return msgspec.convert(found, Vitals, from_attributes=True)
 
 
 async def examine(
@@ -74,8 +77,9 @@ async def examine(
             return found
         applied.append(reply.applied_index)
         found.lag = max(0, commit_index - reply.applied_index)
-        vitals = reply.vitals or Vitals(version=reply.figures.version if reply.figures else "")
-        found.vitals = msgspec.convert(vitals, facts.Vitals, from_attributes=True)
+        found.vitals = reply.vitals or Vitals(
+            version=reply.figures.version if reply.figures else ""
+        )
         if reply.vitals is not None:
             found.clock_error_s = abs(time.time() - asked_s) / 2
             found.clock_offset_s = reply.vitals.time_s - asked_s - found.clock_error_s

@@ -27,10 +27,10 @@ from coordinator.node.messages import (
     ProgressQuestion,
     SubscriberQuestion,
     SubscriberReport,
-    Vitals,
     encode_message,
 )
 from coordinator.state.model import VERSION
+from coordinator_common.diagnosis.facts import Vitals
 
 PROGRESS_TIMEOUT_S = 0.25
 """How long a request for the list of members waits for the members to report their applied indices."""

@@ -9,10 +9,11 @@ from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.starvation import Starvation
-from coordinator.node.messages import ProgressQuestion, Vitals, encode_message
+from coordinator.node.messages import ProgressQuestion, encode_message
 from coordinator.node.writes.space import Space
 from coordinator.settings.core import Timing
 from coordinator.thresholds import DISK_HANGS_ELECTIONS, FITTER_FACTOR, STARVED_WINDOW_S
+from coordinator_common.diagnosis.facts import Vitals
 from coordinator_common.diagnosis.troubles import TROUBLES, UNFIT, Trouble
 
 PERIOD_S = 1.0

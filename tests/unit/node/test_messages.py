@@ -1,6 +1,8 @@
 """Messages between nodes can be encoded and decoded; invalid ones are rejected."""
 
 import contextlib
+import hashlib
+import math
 
 import msgspec
 import pytest
@@ -21,6 +23,7 @@ from coordinator.node.messages import (
     decode_message,
     encode_message,
 )
+from coordinator_common.diagnosis import facts
 
 
 @pytest.mark.parametrize(
@@ -47,3 +50,24 @@ def test_messages_round_trip(message: Message) -> None:
 def test_invalid_messages_raise_only_documented_errors(junk: bytes) -> None:
     with contextlib.suppress(ValueError, RecursionError):
         decode_message(junk)
+
+
+def test_a_health_report_has_the_bytes_of_release_0_8_0() -> None:
+    vitals = facts.Vitals(
+        certificates=(facts.Certificate(),),
+        backups=facts.Backups(),
+        postponements=(facts.Postponement(),),
+        large_ranges=(facts.LargeRange(),),
+        skipped_keys=(facts.SkippedKey(),),
+        tight_limits=(facts.TightLimit(),),
+    )
+    assert hashlib.sha256(msgspec.msgpack.encode(vitals)).hexdigest()[:16] == "90218983afd3e750"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"time_s": math.inf}, {"tight_limits": [{"used": -1}]}, {"backups": {"newest_s": math.nan}}],
+)
+def test_a_health_report_with_extreme_numbers_is_refused(fields: dict[str, object]) -> None:
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.msgpack.decode(msgspec.msgpack.encode(fields), type=facts.Vitals)
