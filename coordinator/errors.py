@@ -131,7 +131,7 @@ class RequestError(CoordinatorError):
         self.details = dict(details or {})
 
 
-def permission_denied(why: str) -> RequestError:
+def permission_denied(why: str, **details: str) -> RequestError:
     """Returns the error for a missing permission.
 
     The client sees `why`, so it must not reveal any key that the request did not contain.
@@ -140,7 +140,7 @@ def permission_denied(why: str) -> RequestError:
         Status.PERMISSION_DENIED,
         "PERMISSION_DENIED",
         f"permission denied: {why}",
-        {"applied": "no"},
+        {"applied": "no", **details},
     )
 
 
@@ -166,10 +166,13 @@ def unknown_command() -> RequestError:
     )
 
 
-def invalid(field: str, message: str) -> RequestError:
+def invalid(field: str, message: str, **details: str) -> RequestError:
     """Returns the error for a request with an invalid field."""
     return RequestError(
-        Status.INVALID_ARGUMENT, "INVALID_ARGUMENT", f"{field}: {message}", {"field": field}
+        Status.INVALID_ARGUMENT,
+        "INVALID_ARGUMENT",
+        f"{field}: {message}",
+        {"field": field, **details},
     )
 
 

@@ -84,18 +84,14 @@ NEXT_STEPS = {
 }
 """What the user can do about a refusal of the cluster, by the refusal's reason."""
 
-# These patterns find the parts of messages from the server, the client library and gRPC that `error_message` rewrites
-# in terms of the command line.
-NOT_SECONDS = re.compile(
-    r"^(ttl|disconnect_grace|drain|timeout)(?:_s)?(?= (?:is .*, not|must be from) .* seconds$)"
-)
-OPTION_NAMES = {
-    "ttl": "--ttl",
-    "disconnect_grace": "--grace",
-    "drain": "--drain",
-    "timeout": "--timeout",
+FIELD_OPTIONS = {
+    "ttl_s": "--ttl",
+    "disconnect_grace_s": "--grace",
+    "drain_s": "--drain",
+    "timeout_s": "--timeout",
+    "start_revision": "--from",
 }
-TLS_NAMES = re.compile(r"\b(ca_file|cert_file|key_file|server_name)\b")
+"""The option for each argument of the library that an error may be about."""
 
 
 TLS_OPTIONS = {
@@ -111,6 +107,10 @@ TLS_OPTIONS = {
     ),
 }
 """The option for each field of `Tls`, and its help text."""
+
+QUOTED_OPTIONS = {name: option for name, (option, _) in TLS_OPTIONS.items()}
+QUOTED_OPTIONS["in_parts=True"] = "--in-parts"
+"""The option for each argument that the library's advice may name, which it does in backticks."""
 
 
 def exit_code(error: errors.CoordinatorError) -> int:
@@ -135,11 +135,13 @@ def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
 
     `waited_for` names the nodes that were called.
     """
-    message = str(error).replace("from 0 to ttl_s", "from 0 to --ttl")
-    message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)
-    message = message.replace("in_parts=True deletes", "--in-parts deletes")
-    message = message.replace("start_revision: is not between", "--from is not between")
-    message = TLS_NAMES.sub(lambda found: TLS_OPTIONS[found[0]][0], message)
+    message = str(error)
+    field = error.details.get("field", "") if isinstance(error, errors.RequestRefused) else ""
+    # The library calls a node's field in milliseconds by the name of its own argument in seconds.
+    if re.sub("_ms$", "_s", field) in FIELD_OPTIONS:
+        message = re.sub(r"\w+", lambda name: FIELD_OPTIONS.get(name[0], name[0]), message)
+    for name, option in QUOTED_OPTIONS.items():
+        message = message.replace(f"`{name}`", f"`{option}`")
     if (
         isinstance(error, (errors.Unavailable, errors.DeadlineExceeded))
         and UNRESOLVED not in message

@@ -332,3 +332,10 @@ def grant_for(access: str, keys: Keys) -> str:
     if access == READ and keys in DISCOVER_ALL.grants(""):
         return f"--{DISCOVER_ALL.option}"
     return f"{access} {shlex.quote(text)}{' --prefix' * keys.prefix}"
+
+
+def missing_right(right: str, access: str, keys: Keys) -> str:
+    """Says that a user lacks a right, such as "read /a", and which command grants it, if the keys can be typed."""
+    grant = grant_for(access, keys)
+    how = f"; `coordctl role grant ROLE {grant}` gives it" if grant else ""
+    return f"this needs the right to {right}{how}"

@@ -190,7 +190,9 @@ def flag(value: bool, name: str) -> bool:
 def timeout(value: float, name: str = "timeout_s") -> float:
     """Checks that a timeout is a number of seconds above 0 and at most `TIMEOUT_S_MAX`, and returns it."""
     if not wait(value, name) > 0:
-        raise InvalidArgument(f"{name} is {shown(value)}, not more than 0 seconds")
+        raise InvalidArgument(
+            f"{name} is {shown(value)}, not more than 0 seconds", details={"field": name}
+        )
     return value
 
 
@@ -198,10 +200,12 @@ def wait(value: float, name: str = "timeout_s") -> float:
     """Like `timeout`, but also accepts 0, which means checking once without waiting."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise InvalidArgument(
-            f"{name} is {shown(value)}, not a number of seconds{advice(value, float)}"
+            f"{name} is {shown(value)}, not a number of seconds{advice(value, float)}",
+            details={"field": name},
         )
     if not 0 <= value <= TIMEOUT_S_MAX:
         raise InvalidArgument(
-            f"{name} is {shown(value)}, not between 0 and {TIMEOUT_S_MAX:.0f} seconds"
+            f"{name} is {shown(value)}, not between 0 and {TIMEOUT_S_MAX:.0f} seconds",
+            details={"field": name},
         )
     return value

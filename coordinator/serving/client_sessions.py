@@ -61,14 +61,13 @@ def _check_open(
     node: Node, ttl_ms: int, metadata: Mapping[str, str], id: int, grace_ms: int | None
 ) -> None:
     limits = node.limits
-    if not limits.session_ttl_ms_min <= ttl_ms <= limits.session_ttl_ms_max:
-        raise invalid(
-            "ttl_ms", f"must be from {limits.session_ttl_ms_min} to {limits.session_ttl_ms_max}"
-        )
+    least, most = limits.session_ttl_ms_min, limits.session_ttl_ms_max
+    if not least <= ttl_ms <= most:
+        raise invalid("ttl_ms", f"must be from {least} to {most}", min=str(least), max=str(most))
     if id < 0:
         raise invalid("id", "is negative")
     if grace_ms is not None and not 0 <= grace_ms <= ttl_ms:
-        raise invalid("disconnect_grace_ms", "must be from 0 to ttl_ms")
+        raise invalid("disconnect_grace_ms", "must be from 0 to ttl_ms", min="0", max=str(ttl_ms))
     if any(key.startswith(SYSTEM_PREFIX) for key in metadata):
         raise invalid(
             "metadata", f"has a key that begins with {SYSTEM_PREFIX!r}, which is reserved"

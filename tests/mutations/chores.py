@@ -55,6 +55,13 @@ MUTATIONS = [
         "tests/unit/subtrees/test_plans.py",
     ),
     Mutation(
+        "one-grant-covers-an-import",
+        f"{CLI}/subtrees/transfers.py",
+        "refused.encode() == key",
+        "False",
+        "tests/unit/subtrees/test_plans.py",
+    ),
+    Mutation(
         "copy-of-no-key-fails",
         f"{CLI}/subtrees/transfers.py",
         "report.counts.total() and not has_keys",

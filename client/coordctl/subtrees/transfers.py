@@ -19,7 +19,7 @@ from coordctl.subtrees.sources import (
     Source,
 )
 from coordinator_client import errors
-from coordinator_common.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
+from coordinator_common.purposes import Keys, missing_right
 from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import Kind, copy_of, kind_of, row_of
 from coordinator_common.subtrees.reach import EVERYTHING
@@ -143,8 +143,8 @@ class Transfer:
     def _check(self, plan: Plan) -> set[mover.Outcome]:
         """Checks the planned changes in a dry run, and returns the kinds of refusal that occurred.
 
-        A permission error may suggest a `role grant` command for the first key alone. This method rewrites the
-        suggestion to name a folder that contains all planned keys, so that one grant is enough.
+        A permission error may suggest a `role grant` command for the first key alone. This method suggests
+        a folder instead that contains all planned keys, so that one grant is enough.
         """
         try:
             return plan.check()
@@ -262,10 +262,12 @@ class Transfer:
 
 
 def _advise_folder(error: errors.PermissionDenied, key: bytes, folder: bytes) -> None:
-    for access in () if folder in EVERYTHING else (READ, WRITE, READ_WRITE):
-        old, new = grant_for(access, Keys(key, False)), grant_for(access, Keys(folder, True))
-        error.message = error.message.replace(f"ROLE {old}`", f"ROLE {new}`")
-    error.args = error.message, *error.args[1:]
+    """Raises a refusal of `key` again, with a grant for `folder`. Does nothing if its details name no such key."""
+    match error.details:
+        case {"right": right, "access": access, "key": refused}:
+            if refused.encode() == key and folder not in EVERYTHING:
+                message = f"permission denied: {missing_right(right, access, Keys(folder, True))}"
+                raise errors.PermissionDenied(message, error.reason, error.details) from None
 
 
 def _is_pruned(item: Item) -> bool:

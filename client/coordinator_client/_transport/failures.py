@@ -278,7 +278,8 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
     kind = _BY_REASON.get(failure.reason) or _BY_CODE.get(failure.code)
     if kind is None and failure.code not in _REFUSALS:
         return errors.CoordinatorError(f"{failure.code.name}: {message}")
-    return (kind or errors.RequestRefused)(in_seconds(message), failure.reason, failure.metadata)
+    message = in_seconds(message, failure.metadata)
+    return (kind or errors.RequestRefused)(message, failure.reason, failure.metadata)
 
 
 def _unknown_call(failure: Failure) -> str:

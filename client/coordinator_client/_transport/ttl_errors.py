@@ -1,21 +1,23 @@
-"""Rewords the cluster's refusals of a TTL, which name fields in milliseconds, for arguments in seconds."""
+"""Words the cluster's refusals of a TTL, whose fields are in milliseconds, for arguments in seconds."""
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from coordinator_client.errors import InvalidArgument
 
-_LIMITS = re.compile(r"ttl_ms: must be from (\d+) to (\d+)")
 
+def in_seconds(message: str, details: Mapping[str, str], argument: str = "ttl_s") -> str:
+    """Words a refusal from its details, with the library's names and units. `argument` is the name of the TTL.
 
-def in_seconds(message: str) -> str:
-    """Returns a node's message with the library's names and units. Messages about other fields stay as they are."""
-    if found := _LIMITS.fullmatch(message):
-        least_s, most_s = (int(limit) / 1000 for limit in found.groups())
-        return f"ttl_s must be from {least_s:.12g} to {most_s:.12g} seconds"
-    if message == "disconnect_grace_ms: must be from 0 to ttl_ms":
-        return "disconnect_grace_s must be from 0 to ttl_s seconds"
+    For other fields, and without limits, as from a node of 0.8.0, it returns the node's `message`.
+    """
+    match details:
+        case {"field": "ttl_ms", "min": least, "max": most} if (
+            least.isdecimal() and most.isdecimal()
+        ):
+            return f"{argument} must be from {int(least) / 1000:.12g} to {int(most) / 1000:.12g} seconds"
+        case {"field": "disconnect_grace_ms", "max": _}:
+            return f"disconnect_grace_s must be from 0 to {argument} seconds"
     return message
 
 
@@ -27,5 +29,5 @@ def naming(argument: str) -> Iterator[None]:
     except InvalidArgument as error:
         if error.details.get("field") != "ttl_ms":
             raise
-        message = error.message.replace("ttl_s", argument)
+        message = in_seconds(error.message, error.details, argument)
         raise InvalidArgument(message, error.reason, error.details) from None

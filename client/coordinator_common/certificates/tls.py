@@ -151,7 +151,7 @@ def secured(tls: Tls) -> Secured:
             f"tls is {validation.shown(tls)}, not a Tls: pass Tls(ca_file=…), or None for no encryption"
         )
     if (tls.cert_file is None) != (tls.key_file is None):
-        raise InvalidArgument("give both cert_file and key_file, or neither")
+        raise InvalidArgument("give both `cert_file` and `key_file`, or neither")
     context = CurrentContext(tls)
     options: tuple[tuple[str, int | str], ...] = CHANNEL_OPTIONS
     name = None

@@ -14,9 +14,8 @@ import msgspec
 from coordinator.catalog.instances import DEFINITIONS, ROOT, SETTINGS, Instance
 from coordinator.catalog.reading.index import Index
 from coordinator.errors import RequestError, permission_denied
-from coordinator.node.serving.refusals import how_to_grant
 from coordinator.state.model import Cause, Event
-from coordinator_common.purposes import READ, Keys
+from coordinator_common.purposes import READ, Keys, missing_right
 
 EVERY = ""
 """The value that stands for all services where the name of a service is expected."""
@@ -30,8 +29,7 @@ def revoked(service: str, prefix: str = "") -> RequestError:
     several = f"the services that begin with {prefix!r}" if prefix else "all services"
     which = several if service == EVERY else f"the service {service!r}"
     keys = ROOT + (prefix if service == EVERY else f"{service}/").encode()
-    how = how_to_grant(READ, Keys(keys, True))
-    return permission_denied(f"this needs the right to discover {which}{how}")
+    return permission_denied(missing_right(f"discover {which}", READ, Keys(keys, True)))
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):

@@ -6,7 +6,7 @@ from coordinator.errors import RequestError, permission_denied
 from coordinator.state.accounts import Need
 from coordinator.state.model import Access
 from coordinator.state.view import prefix_end
-from coordinator_common.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
+from coordinator_common.purposes import READ, READ_WRITE, WRITE, Keys, grant_for, missing_right
 
 
 def lacking(need: Need, *, has_other: bool = False) -> RequestError:
@@ -25,13 +25,8 @@ def lacking(need: Need, *, has_other: bool = False) -> RequestError:
         longer = low[: len(shared) + 1]
         keys = Keys(longer if high is not None and high == prefix_end(longer) else shared, True)
     access = READ_WRITE if has_other else WRITE if need.access is Access.WRITE else READ
-    return permission_denied(f"this needs the right to {need}{how_to_grant(access, keys)}")
-
-
-def how_to_grant(access: str, keys: Keys) -> str:
-    """Returns the end of an error message, with the `coordctl` command that grants the access.
-
-    The result is empty if the keys can't be typed on a command line.
-    """
-    grant = grant_for(access, keys)
-    return f"; `coordctl role grant ROLE {grant}` gives it" if grant else ""
+    # With these details, a client that is about to use many keys can suggest one grant for their folder.
+    details = {}
+    if not keys.prefix and grant_for(access, keys):
+        details = {"right": str(need), "access": access, "key": keys.key.decode()}
+    return permission_denied(missing_right(str(need), access, keys), **details)

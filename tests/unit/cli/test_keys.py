@@ -263,9 +263,9 @@ def test_an_interrupted_delete_in_parts_prints_its_progress(coordctl):
         stderr
         == "coordctl: interrupted after 8,000 keys were deleted\nto undo this: coordctl undo 7 9\n"
     )
-    coordctl.client.answers["delete"] = LimitExceeded("too many; in_parts=True deletes them")
+    coordctl.client.answers["delete"] = LimitExceeded("too many; `in_parts=True` deletes them")
     stderr = coordctl.run("del", "/", "--prefix", code=1).stderr
-    assert stderr == "coordctl: too many; --in-parts deletes them\n"
+    assert stderr == "coordctl: too many; `--in-parts` deletes them\n"
 
 
 def test_the_undo_of_an_interrupted_import_covers_the_page_under_way(coordctl, monkeypatch):

@@ -1,10 +1,12 @@
 import pytest
 
 from coordctl.commands import root
-from coordctl.options import exit_code
+from coordctl.options import error_message, exit_code
 from coordinator_client import Tls, errors
+from coordinator_client._model import calls
 from coordinator_client._model.values import RangeResult
 from coordinator_client._transport.ttl_errors import in_seconds
+from coordinator_common import validation
 from coordinator_common.contexts import ENDPOINTS_DEFAULT, ENDPOINTS_VARIABLE
 from tests.unit.cli.conftest import Coordctl
 
@@ -32,29 +34,54 @@ def test_every_error_has_its_exit_code(
     assert coordctl.run("get", "/a", code=code).stderr == "coordctl: x\n"
 
 
+def refusal(message: str, **details: str) -> errors.InvalidArgument:
+    """Returns the library's error for a refusal of a node."""
+    return errors.InvalidArgument(in_seconds(message, details), "INVALID_ARGUMENT", details)
+
+
 @pytest.mark.parametrize(
-    ("message", "expected"),
+    ("error", "expected"),
     [
         (
-            in_seconds("ttl_ms: must be from 500 to 86400000"),
+            refusal("any", field="ttl_ms", min="500", max="86400000"),
             "--ttl must be from 0.5 to 86400 seconds",
         ),
         (
-            in_seconds("disconnect_grace_ms: must be from 0 to ttl_ms"),
+            refusal("any", field="disconnect_grace_ms", min="0", max="9"),
             "--grace must be from 0 to --ttl seconds",
         ),
-        ("ttl is nan, not a number of seconds", "--ttl is nan, not a number of seconds"),
         (
-            "timeout_s is nan, not between 0 and 9 seconds",
-            "--timeout is nan, not between 0 and 9 seconds",
+            refusal("ttl_ms: must be from 500 to 900", field="ttl_ms"),
+            "ttl_ms: must be from 500 to 900",
         ),
-        ("key\x1b", "key\\x1b"),
+        (refusal("start_revision: is too high", field="start_revision"), "--from: is too high"),
+        (refusal("key: /ttl_s is too long", field="key"), "key: /ttl_s is too long"),
+        (
+            refusal("can't read /ca_file.pem; see `ca_file`"),
+            "can't read /ca_file.pem; see `--cacert`",
+        ),
+        (refusal("key\x1b"), "key\\x1b"),
     ],
 )
-def test_errors_use_the_names_of_options(coordctl: Coordctl, message: str, expected: str) -> None:
-    coordctl.client.answers["range"] = errors.Unavailable(message)
-    shared = ("--endpoints", "x:1,y:2", "--timeout", "1.5")
-    assert coordctl.run(*shared, "get", "/a", code=4).stderr == f"coordctl: {expected}\n"
+def test_errors_use_the_names_of_options(
+    coordctl: Coordctl, error: Exception, expected: str
+) -> None:
+    coordctl.client.answers["range"] = error
+    assert coordctl.run("get", "/a", code=2).stderr == f"coordctl: {expected}\n"
+
+
+@pytest.mark.parametrize(
+    ("check", "name", "option"),
+    [
+        (calls.ttl_ms, "ttl_s", "--ttl"),
+        (validation.timeout, "timeout_s", "--timeout"),
+        (validation.wait, "drain_s", "--drain"),
+    ],
+)
+def test_errors_of_the_library_use_the_names_of_options(check, name: str, option: str) -> None:
+    with pytest.raises(errors.InvalidArgument) as refused:
+        check(-1, name)
+    assert error_message(refused.value, "").startswith(f"{option} is -1, not ")
 
 
 @pytest.mark.parametrize(
@@ -121,8 +148,8 @@ def test_encryption_comes_from_options_and_the_environment(
 def test_errors_of_certificates_use_the_names_of_options(
     coordctl: Coordctl,
 ) -> None:
-    coordctl.client.answers["range"] = errors.InvalidArgument("cert_file and key_file")
-    assert coordctl.run("get", "/a", code=2).stderr == "coordctl: --cert and --key\n"
+    coordctl.client.answers["range"] = errors.InvalidArgument("`cert_file` and `key_file`")
+    assert coordctl.run("get", "/a", code=2).stderr == "coordctl: `--cert` and `--key`\n"
 
 
 def test_an_option_of_the_command_itself_wins(coordctl: Coordctl) -> None:

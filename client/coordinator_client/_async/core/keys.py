@@ -328,7 +328,7 @@ class KeySpace(io.LoopBound):
                 raise
             raise errors.LimitExceeded(
                 f"more than {DELETED_KEYS_MAX:,} keys can't be deleted at once, and nothing was deleted; "
-                "in_parts=True deletes them in several parts",
+                "`in_parts=True` deletes them in several parts",
                 error.reason,
                 error.details,
             ) from None

@@ -51,8 +51,8 @@ def test_unusable_files_are_refused(tmp_path: Path) -> None:
     text.write_text("no certificate")
     nothing = tmp_path / "nothing.pem"
     wrong: list[tuple[Any, str]] = [
-        (Tls(cert_file=certificate), "cert_file and key_file"),
-        (Tls(key_file=key), "cert_file and key_file"),
+        (Tls(cert_file=certificate), "`cert_file` and `key_file`"),
+        (Tls(key_file=key), "`cert_file` and `key_file`"),
         (Tls(nothing), r"can't read .*nothing\.pem: No such file"),
         (Tls(str(nothing)), r"can't read .*nothing\.pem: No such file"),
         (Tls("a\0b"), "null"),
