@@ -69,14 +69,14 @@ MUTATIONS = [
     ),
     Mutation(
         "a-registration-learns-of-a-removal-that-it-missed",
-        "client/coordinator_client/_async/services/registration.py",
+        "client/coordinator_client/_async/services/instance_writer.py",
         "run.removal == Cause.DEREGISTERED.name",
         "False",
         "tests/unit/client/services/test_registration.py",
     ),
     Mutation(
         "a-repeated-update-keeps-the-maintenance",
-        "client/coordinator_client/_async/services/registration.py",
+        "client/coordinator_client/_async/services/instance_writer.py",
         "reregistration.state_kept(state.value, None)",
         "None",
         "tests/unit/client/services/test_registration.py",
@@ -90,7 +90,7 @@ MUTATIONS = [
     ),
     Mutation(
         "an-older-registration-leaves-an-equal-one-alone",
-        "client/coordinator_client/_async/services/registration.py",
+        "client/coordinator_client/_async/services/instance_writer.py",
         "may_be_own and ",
         "",
         "tests/unit/client/services/test_registration.py",
@@ -118,9 +118,9 @@ MUTATIONS = [
     ),
     Mutation(
         "a-late-state-yields-to-an-operator",
-        "client/coordinator_client/_async/services/registration.py",
-        "kept = not self._state_unwritten or reregistration.is_operators(",
-        "kept = not self._state_unwritten or False and reregistration.is_operators(",
+        "client/coordinator_client/_services/own_state.py",
+        "kept = not self.unwritten or self.is_operators(last)",
+        "kept = not self.unwritten",
         "tests/unit/client/services/test_registration.py",
     ),
     Mutation(

@@ -40,9 +40,9 @@ FOR_KEYS = {
 }
 """The other modules that a program may load for keys, watches and sessions, by package."""
 FOR_SERVICES = FOR_KEYS | {
-    "_async.services.": "check_reporter discovery registration",
+    "_async.services.": "check_reporter check_results discovery instance_writer registration",
     "_async.views.": "live_view",
-    "_services.": "absence ejection instances service_settings service_table",
+    "_services.": "absence ejection instances own_state service_settings service_table",
     "coordinator_common.services.": "reregistration service_reader service_rules",
 }
 """The same for a program that also registers and discovers."""

@@ -4,10 +4,8 @@ An instance is stored in two keys that belong to the registration's session: the
 so on) and the *state* (such as `passing` or `draining`). The result of each health check has another key. A background
 worker watches the definition, and writes the instance again if it disappears.
 
-A *run* is one lifetime of the program behind an instance id: a restarted program is a new run. The *rank* of a run is
-the revision at which it first registered. If two live runs use the same id, the run with the higher rank keeps the id.
-A client *updates* its instance by opening a second registration with the same id, address, port and version; both
-registrations then count as the same run. `coordinator_common.services.reregistration` has the rules for runs.
+`Registration` has the public methods, the session and the worker. It leaves the rest to three parts: `OwnState` knows
+the state that the program wants, `InstanceWriter` writes the keys, and `CheckResults` has the results of health checks.
 """
 
 import contextlib
@@ -15,8 +13,8 @@ import enum
 import logging
 import math
 import weakref
-from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple, Self
+from collections.abc import Callable, Iterator
+from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.core.blocks import Opening
@@ -29,13 +27,17 @@ from coordinator_client._async.core.session import (
     Session,
     resume,
 )
-from coordinator_client._async.core.txn import Txn
 from coordinator_client._async.core.watch import Watch
 from coordinator_client._async.core.writes import Writes
-from coordinator_client._async.services.check_reporter import CheckReporter
+from coordinator_client._async.services.instance_writer import (
+    InstanceWriter,
+    Removed,
+    Replaced,
+    Written,
+    is_refusal,
+)
 from coordinator_client._model import calls
-from coordinator_client._model.compares import Compare, Key, selector
-from coordinator_client._model.operations import Delete, Get, Put
+from coordinator_client._model.compares import selector
 from coordinator_client._model.values import Cause, Event, KeyValue
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks, sigterm
@@ -44,28 +46,21 @@ from coordinator_client._services.instances import (
     Instance,
     InstanceState,
     changed,
-    check_key,
-    definition_key,
     result_json,
-    state_key,
     validate_id,
     validate_service,
 )
+from coordinator_client._services.own_state import FINAL_DRAIN, OwnState
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
-from coordinator_client.pb import kv_pb2, registry_pb2
-from coordinator_common import session_marks, validation
+from coordinator_client.pb import registry_pb2
+from coordinator_common import validation
 from coordinator_common.logs import log as _log
-from coordinator_common.services import reregistration, service_reader
-from coordinator_common.services.service_rules import OPERATORS_STATUSES, definition_fault
 
 SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5
-REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
 """The shortest timeout of the first attempt to register. It applies even if the program's `wait_s` is shorter."""
-
-FINAL_DRAIN = InstanceState(reregistration.FINAL_DRAIN.status, reregistration.FINAL_DRAIN.note)
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
@@ -97,19 +92,6 @@ class _Status(enum.Enum):
     """Another registration with the same id has replaced this registration."""
     REMOVED = enum.auto()
     """An operator or a health check removed the instance, and it must not be written again; see REMOVALS."""
-
-
-class _Past(NamedTuple):
-    """The traces that a run has left in the cluster. All fields are None for a new run."""
-
-    registration: Registration | None = None
-    """The registration that last wrote the run's keys: the one that writes now, or the one that it updates."""
-    definition: service_reader.StoredValue | None = None
-    """The run's last definition, unless another program has replaced it."""
-    state: service_reader.InstanceState | None = None
-    """The run's last state, if it is known and may be kept."""
-    removal: Cause | None = None
-    """The cause of a removal that the registration must not undo."""
 
 
 class Registration(Opening):
@@ -145,12 +127,12 @@ class Registration(Opening):
         wait_s: float | None = None,
         writes: Writes | None = None,
     ) -> None:
-        # Raises InvalidArgument now, not after a session was opened.
-        self._definition = instance.to_json()
-        self._definition_key = definition_key(instance.service, instance.id)
-        self._state_key = state_key(instance.service, instance.id)
+        self._mutex = io.Mutex()
+        self._state = OwnState(instance.state, self._mutex)
+        self._writer = InstanceWriter(connection, instance, self._state)
+        self._results = self._writer.results
+        self._name = f"{instance.service}/{instance.id}"
         self._connection = connection
-        self._instance = instance
         self._make_session = make_session
         self._writes = writes or Writes(connection)
         self._drain_s = drain_s
@@ -158,7 +140,6 @@ class Registration(Opening):
         self._opened = False
         self._started = False
         """Whether the background worker may have been started."""
-        self._attempted = False
         self._session: Session | None = None
         self._shared: weakref.WeakSet[Session] = weakref.WeakSet()
         """The sessions that the program has obtained from the property `session`.
@@ -168,47 +149,11 @@ class Registration(Opening):
         self._status = _Status.MISSING
         self._deregistered = False
         """Whether an operator has deregistered the instance. It then stays removed even under a new session."""
-        self._rank = 0
-        """The revision at which this run first registered in this cluster (see `reregistration.rank_of`), or 0."""
-        self._cluster_id = 0
-        """The id of the cluster that the instance was last written to."""
         self._seen_revision = 0
         """The revision up to which this registration has seen all changes of the definition."""
         self._watch: Watch | None = None
-        self._state_unwritten = False
-        """Whether the program has set a state that might not have been written yet."""
         self._state_failed = False
         """Whether `set_state` has failed to write the state, so that the background worker must write it."""
-        self._terminated = False
-        """Whether `drain_on_sigterm` has drained this registration."""
-        self._final_state: InstanceState | None = None
-        """The state that the instance keeps until it is deregistered. It is None until the instance begins to stop."""
-        self._programs_states = {_as_read(instance.state)}
-        """The states from this program that the cluster might hold: the last one written, and all that were set later.
-
-        If the cluster holds a state `draining` or `maintenance` that is not in this set, an operator has set it.
-        """
-        self._reporters = {
-            name: CheckReporter(
-                connection,
-                check_key(instance.service, instance.id, name),
-                definition["ttl_ms"],
-                session_marks.of_check(instance.service, instance.id, name),
-            )
-            for name, definition in instance.check_definitions.items()
-            if definition.get("kind") == service_reader.TTL
-        }
-        self._predecessor: Registration | None = None
-        """The earlier registration of this client that this registration updates.
-
-        It is None if there is no such registration, and once the update is known to be written.
-        """
-        self._may_change_results = True
-        """Whether to read and change the results of health checks; False once the cluster has denied access to them.
-
-        A user can register an instance without that permission.
-        """
-        self._mutex = io.Mutex()
         self._stop = io.Flag()
         self._registered = io.Flag()
         self._first_attempt_done = io.Flag()
@@ -219,11 +164,6 @@ class Registration(Opening):
         """The type of the last error that was logged. Further errors of this type are only logged at debug level."""
         self._session_unused = False
         """Whether the session is new and nothing was written under it yet."""
-        self._other: int | None = None
-        """The session of the registration that replaced this one; None if there is none.
-
-        The warning about a replacement is logged only if the replacing session differs from this value.
-        """
         self._worker: io.Worker | None = None
         self._inherited = False
         """Whether this process is a forked child, and the registration belongs to the parent."""
@@ -256,14 +196,14 @@ class Registration(Opening):
             state = "removed"
         else:
             state = "not registered, about to be"
-        instance = self._instance
-        name = f"{instance.service}/{instance.id} at {instance.endpoint}"
-        return f"<{type(self).__name__} of {name}: {state}>"
+        return (
+            f"<{type(self).__name__} of {self._name} at {self._writer.instance.endpoint}: {state}>"
+        )
 
     @property
     def instance(self) -> Instance:
         """The registered instance, with the state that this program set last."""
-        return self._instance
+        return changed(self._writer.instance, state=self._state.wanted)
 
     @property
     def session(self) -> Session | None:
@@ -303,7 +243,7 @@ class Registration(Opening):
                 "a registration can be opened only once: make another one with Client.register"
             )
         self._opened = True
-        name = f"coordinator-register-{self._instance.id}"
+        name = f"coordinator-register-{self._writer.instance.id}"
         async with OnFailure(self._undo_open):
             if self._wait_s is None:
                 await self._register_first()
@@ -316,7 +256,7 @@ class Registration(Opening):
                 if self._refusal is not None:
                     raise self._refusal
             sigterm.track(self)
-            if sigterm.received() and self._final_state is None and self.registered:
+            if sigterm.received() and self._state.final is None and self.registered:
                 # The signal arrived during the write, so the drain may have missed this registration.
                 await self._drain(0.0, FINAL_DRAIN)
         return self
@@ -372,22 +312,18 @@ class Registration(Opening):
         session_alive = session is not None and not session.lost.is_set()
         if session is not None:
             await session.close(timeout_s=timeout_s)
-        for reporter in self._reporters.values():
-            # A short timeout is enough. Check results that can't be deleted now expire after their TTL, and until then
-            # discovery ignores them, because their instance is gone.
-            await reporter.close(REPORTS_CLOSE_TIMEOUT_S)
+        await self._results.close()
         if self._worker is not None:
             # If the worker is still waiting for a session to open, the worker will close that session itself.
             await self._worker.join(self._connection.timeout_s if session_alive else 0.0)
 
     async def _drain(self, drain_s: float, state: InstanceState) -> None:
         """Sets the instance's final state, then waits for `drain_s` seconds or until the session is lost."""
-        if self._final_state is None:
-            self._final_state = state
+        self._state.end_with(state)
         try:
             await self.set_state(state.status, state.note)
         except errors.CoordinatorError as error:
-            _log.warning("%s is deregistered without draining: %s", self._instance.id, error)
+            _log.warning("%s is deregistered without draining: %s", self._writer.instance.id, error)
             return
         session = self._session
         if session is not None:
@@ -406,16 +342,13 @@ class Registration(Opening):
         state = InstanceState(status, note)
         state.to_json()
         self._check_process()
-        before, unwritten = self._instance.state, self._state_unwritten
+        before, unwritten = self._state.wanted, self._state.unwritten
         with self._tolerating_shutdown():
             try:
-                await self._write_state(self._choose_state(state))
+                await self._write_state(self._state.choose(state))
             except errors.LimitExceeded:
                 # A refused state must not take effect later, when the instance registers again.
-                with self._mutex:
-                    if self._final_state is None and self._instance.state == state:
-                        self._instance = changed(self._instance, state=before)
-                        self._state_unwritten = unwritten
+                self._state.take_back(state, before, unwritten=unwritten)
                 raise
 
     @contextlib.contextmanager
@@ -424,21 +357,8 @@ class Registration(Opening):
         try:
             yield
         except errors.CoordinatorError:
-            if not (self._terminated and self._stop.is_set()):
+            if not (self._state.terminated and self._stop.is_set()):
                 raise
-
-    def _choose_state(self, state: InstanceState) -> InstanceState:
-        """Records and returns the state to write, which is `state` unless the instance is stopping."""
-        with self._mutex:
-            self._terminated |= sigterm.received()
-            if self._terminated or state == FINAL_DRAIN:
-                self._final_state = FINAL_DRAIN
-            if self._final_state is not None:
-                state = self._final_state
-            self._instance = changed(self._instance, state=state)
-            self._state_unwritten = True
-            self._programs_states.add(_as_read(state))
-        return state
 
     async def _write_state(self, state: InstanceState) -> None:
         session = self._session
@@ -450,36 +370,28 @@ class Registration(Opening):
             raise errors.SessionLost(f"{self._name} is not registered yet")
         if self._status in (_Status.REPLACED, _Status.REMOVED):
             raise errors.SessionLost(f"{self._name} is not listed any more", session.id)
-        service, id = self._instance.service, self._instance.id
+        instance = self._writer.instance
         try:
-            await write_state(self._writes, service, id, state, session.id)
+            await write_state(self._writes, instance.service, instance.id, state, session.id)
         except errors.RequestRefused as error:
             if isinstance(error, errors.NotFound) or error.reason == "SESSION_MISMATCH":
                 message = f"{self._name} is not listed any more: {error.message}"
                 raise errors.SessionLost(message, session.id) from error
-            if not _is_refusal(error):
+            if not is_refusal(error):
                 self._write_state_later()
             raise
         except BaseException:
             self._write_state_later()
             raise
-        if not self._note_state_written(state) and self._final_state is not None:
+        if not self._state.note_written(state) and self._state.final is not None:
             # This write may have reached the cluster after that of the final state.
-            await self._write_state(self._choose_state(state))
+            await self._write_state(self._state.choose(state))
 
     def _write_state_later(self) -> None:
         """Leaves the write of the state to the background worker, and wakes the worker by cancelling its watch."""
         self._state_failed = True
         if (watch := self._watch) is not None:
             watch.cancel()
-
-    def _note_state_written(self, state: InstanceState) -> bool:
-        """Records that `state` is in the cluster. Returns False instead if the program has set another state since."""
-        with self._mutex:
-            if self._instance.state != state:
-                return False
-            self._state_unwritten, self._programs_states = False, {_as_read(state)}
-            return True
 
     async def report(self, check: str, status: str = "passing", note: str = "") -> None:
         """Reports the result of a check that was registered as a TtlCheck: `passing`, `warning` or `critical`.
@@ -490,7 +402,7 @@ class Registration(Opening):
         no such check, Closed before `open` and after `close`, and Unavailable or DeadlineExceeded if no node could be
         reached. After `drain_on_sigterm` has deregistered the instance, this method does nothing.
         """
-        reporter = self._reporters.get(check) if isinstance(check, str) else None
+        reporter = self._results.reporters.get(check) if isinstance(check, str) else None
         if reporter is None:
             raise errors.InvalidArgument(
                 f"{self._name} has no TTL check named {validation.shown(check)}"
@@ -506,10 +418,6 @@ class Registration(Opening):
                 await reporter.report(result)
 
     # --- staying registered ---------------------------------------------------------------------
-
-    @property
-    def _name(self) -> str:
-        return f"{self._instance.service}/{self._instance.id}"
 
     async def _stay_registered(self) -> None:
         """The background worker: registers the instance and watches it, again and again until `close`."""
@@ -530,7 +438,7 @@ class Registration(Opening):
                 # The next attempt opens another session.
                 await self._stop.wait(pauses.next_s())
             except errors.CoordinatorError as error:
-                if _is_refusal(error) and self._refuse(error):
+                if is_refusal(error) and self._refuse(error):
                     return
                 self._log_error(error)
                 await self._stop.wait(pauses.next_s())
@@ -597,7 +505,7 @@ class Registration(Opening):
             session = await self._open_session(timeout_s)
         if self._state_failed:
             self._state_failed = False
-            if self._status is _Status.LISTED and self._state_unwritten:
+            if self._status is _Status.LISTED and self._state.unwritten:
                 self._status = _Status.MISSING
         if self._status is not _Status.MISSING:
             return
@@ -631,7 +539,7 @@ class Registration(Opening):
         if session is None:
             return None
         await self._use_session(session)
-        if self._status is _Status.LISTED and self._state_unwritten:
+        if self._status is _Status.LISTED and self._state.unwritten:
             self._status = _Status.MISSING
         elif self._status is _Status.LISTED:
             self._note_listed(session, self._seen_revision)
@@ -648,281 +556,35 @@ class Registration(Opening):
             raise errors.Closed("the registration was closed")
 
     async def _write(self, session: Session) -> bool:
-        """Makes one attempt to write the definition and the state; returns False if the caller must try again.
-
-        The write is conditional, so it fails if another program changes the keys meanwhile. The first write of a
-        registration replaces any other registration with the same id. Later writes leave a newer registration in place.
-        An attempt with an unknown outcome is repeated, because writing the same keys twice under the same session does
-        no harm.
-        """
-        first = self._instance.create_revision == 0
-        if first and self._predecessor is None:
-            self._predecessor = self._updated()
-        found, revision = await self._read()
-        definition, state = found[self._definition_key], found[self._state_key]
-        if self._rank > revision > 0:
-            self._rank = 0  # The cluster was replaced by an empty one.
-        if definition and not first and not self._may_replace(definition, state, session):
-            self._note_replaced(definition, revision)
-            return True
-        past = await self._find_past(definition, state, session, first=first)
-        if past.removal is not None:
-            self._note_removed(past.removal)
-            return True
-        if self._predecessor is not None:
-            # The registration that is being updated will see that this session has taken over its instance. It must not
-            # warn that another program has taken its id.
-            self._predecessor._other = session.id
-        wanted = self._choose_state(FINAL_DRAIN) if sigterm.received() else self._instance.state
-        txn = self._new_txn().when(
-            _unchanged(self._definition_key, definition), _unchanged(self._state_key, state)
-        )
-        txn.then(
-            Put(
-                self._definition_key,
-                reregistration.with_rank(self._definition, self._rank),
-                session,
-            ),
-            Put(
-                self._state_key,
-                self._state_to_write(wanted, past.state, past.registration).to_json(),
-                session,
-            ),
-        )
-        self._change_results(txn, found, past.definition, session)
-        written_at = await self._commit(txn)
-        if written_at is None:
-            return False
-        self._note_definition_written(definition, session, written_at)
-        if not self._note_state_written(wanted):
-            return False
-        self._note_listed(session, written_at)
+        """Makes one attempt to write the instance, and sets the status; returns False if the caller must try again."""
+        place = self._connection, self._writer.definition_key
+        if (earlier := _last_written.get(place)) is not None:
+            earlier._offer_update(self._writer)
+        match await self._writer.write(session, session_unused=self._session_unused):
+            case Written(revision, wanted):
+                _last_written[place] = self
+                if not self._state.note_written(wanted):
+                    return False
+                self._note_listed(session, revision)
+            case Replaced(definition, revision):
+                self._note_replaced(definition, revision)
+            case Removed(cause):
+                self._note_removed(cause)
+            case None:
+                return False
         return True
 
-    async def _find_past(
-        self, definition: KeyValue | None, state: KeyValue | None, session: Session, *, first: bool
-    ) -> _Past:
-        """Finds this run's last definition and state, in the current keys or else in their history.
-
-        `first` is true if this registration has not written the keys yet.
-        """
-        if definition is not None and definition.session == session.id:
-            self._rank = self._rank or reregistration.rank_of(definition)
-            last = (
-                reregistration.state_kept(state.value, None)
-                if state
-                else service_reader.InstanceState()
-            )
-            return _Past(self, definition, last)
-        writer = self._predecessor if first else self
-        if writer is None:
-            return _Past()
-        restored = session.cluster_id != writer._cluster_id
-        run = None if restored else await writer._recall()
-        if run is None:
-            # Without history, only the current keys are left, and they may be those of another program.
-            if definition is not None and not writer._is_equal(definition.value):
-                definition = state = None
-            last = reregistration.state_kept(
-                state.value if state else None, None, restored=restored
-            )
-            return _Past(writer, definition, last)
-        if not first and (cause := _removal(run, session)) is not None:
-            return _Past(removal=cause)
-        last_definition = None if run.was_replaced else run.definition.kv
-        return _Past(writer, last_definition, reregistration.state_kept(None, run))
-
-    async def _commit(self, txn: Txn) -> int | None:
-        """Commits the transaction of `_write`. Returns its revision, or None if the write must be tried again."""
-        try:
-            result = await txn.commit()
-        except errors.PermissionDenied as denied:
-            if not self._result_keys():
-                raise _naming_register(denied) from None
-            self._may_change_results = False
-            return None
-        except errors.OutcomeUnknown:
-            return None
-        return result.revision if result.succeeded else None
-
-    def _note_definition_written(
-        self, replaced: KeyValue | None, session: Session, revision: int
-    ) -> None:
-        """Records a successful write. `replaced` is the definition that the write has overwritten, if any."""
-        self._cluster_id = session.cluster_id
-        self._rank = self._rank or revision
-        self._take_reporters()
-        _last_written[self._connection, self._definition_key] = self
-        with self._mutex:
-            self._instance = changed(
-                self._instance,
-                create_revision=revision if replaced is None else replaced.create_revision,
-                mod_revision=revision,
-                session=session.id,
-            )
-
-    def _new_txn(self) -> Txn:
-        # Repeating these transactions is harmless. So they are not numbered writes (writes that the cluster
-        # deduplicates), and don't need the extra session that numbered writes use.
-        return Txn(self._connection, Writes(self._connection))
-
-    async def _read(self) -> tuple[dict[str, KeyValue | None], int]:
-        """Reads the definition, the state and the check results. Returns them by key, with the revision of the read.
-
-        The revision is 0 if the read was skipped.
-        """
-        keys = self._definition_key, self._state_key, *self._result_keys().values()
-        # Most ids are new, so the very first attempt skips the read and assumes that the keys don't exist.
-        attempted, self._attempted = self._attempted, True
-        if not attempted and self._predecessor is None:
-            return dict.fromkeys(keys), 0
-        try:
-            read = await self._new_txn().then(*map(Get, keys)).commit()
-        except errors.PermissionDenied as denied:
-            if not self._result_keys():
-                raise _naming_register(denied) from None
-            self._may_change_results = False
-            return await self._read()
-        found = (each if isinstance(each, KeyValue) else None for each in read.responses)
-        return dict(zip(keys, found, strict=True)), read.revision
-
-    def _state_to_write(
-        self,
-        wanted: InstanceState,
-        last: service_reader.InstanceState | None,
-        same_run: Registration | None,
-    ) -> InstanceState:
-        """Returns the state to write: either `wanted`, which the program has set, or `last`, which the cluster had.
-
-        `same_run` is the registration to which `last` belonged: this registration, or the one that it updates. None
-        means that `last` belonged to another run.
-        """
-        if last is None or same_run is None or wanted == self._final_state:
-            return wanted
-        if same_run is self:
-            kept = not self._state_unwritten or reregistration.is_operators(
-                last, self._programs_states
-            )
-        else:
-            is_operators = reregistration.is_operators(last, same_run._programs_states)
-            kept = is_operators and wanted.status not in OPERATORS_STATUSES
-        return InstanceState(last.status, last.note) if kept else wanted
-
-    def _result_keys(self) -> dict[str, str]:
-        """Returns the keys of the check results that a registration may have to move or delete, by the check's name.
-
-        The keys of TTL checks, which the program reports itself, are included. The keys of checks that the cluster's
-        nodes run are only included when this registration updates an earlier one, because an update may have to move
-        those results to its new session. In other cases old results need not be deleted, because discovery ignores a
-        node's result if it belongs to another session than the instance.
-        """
-        instance = self._instance
-        names = self._reporters if self._predecessor is None else instance.check_definitions
-        names = names if self._may_change_results else {}
-        return {name: check_key(instance.service, instance.id, name) for name in names}
-
-    def _change_results(
-        self,
-        txn: Txn,
-        found: Mapping[str, KeyValue | None],
-        previous: service_reader.StoredValue | None,
-        session: Session,
-    ) -> None:
-        """Adds operations to `txn` that move check results to the new session, or delete them.
-
-        `reregistration.result_changes` decides which results are affected. Results that this registration has reported
-        itself are never changed.
-        """
-        if not (keys := self._result_keys()):
-            return
-        own = {each.session for each in self._reporters.values()} - {0}
-        results = {n: kv for n, key in keys.items() if (kv := found[key]) and kv.session not in own}
-        moved, deleted = reregistration.result_changes(
-            previous, self._definition, session.id, results
-        )
-        txn.when(*(_unchanged(key, found[key]) for key in keys.values()))
-        txn.then(*(Put(keys[name], results[name].value, session) for name in moved))
-        txn.then(*(Delete(keys[name]) for name in deleted))
-
-    async def _recall(self) -> reregistration.Memory | None:
-        """Looks up this run's last definition and state in the history of the keys; None if the run is not found."""
-        try:
-            definitions = await self._versions(self._definition_key)
-            states = await self._versions(self._state_key)
-        except errors.RequestRefused as error:
-            if not _is_refusal(error):
-                raise
-            # The cluster refuses to return the history, so the previous state is unknown. It is better to register with
-            # the state that the program has set than not to register at all.
-            return None
-        return reregistration.recall(
-            definitions,
-            states,
-            lambda each: (
-                self._is_equal(each.kv.value) and reregistration.rank_of(each.kv) == self._rank
-            ),
-        )
-
-    async def _versions(self, key: str) -> list[reregistration.Version]:
-        request = kv_pb2.HistoryRequest(key=key.encode(), limit=reregistration.VERSIONS_MAX)
-        reply = await self._connection.call(calls.HISTORY, request, safe=True)
-        versions = map(calls.key_version, reply.versions)
-        return [
-            reregistration.Version(each.kv, each.cause.name if each.deleted else "")
-            for each in versions
-        ]
-
-    def _is_equal(self, definition: bytes) -> bool:
-        return reregistration.without_rank(definition) == self._definition
-
-    def _updated(self) -> Registration | None:
-        """Returns the open registration of the same client that this registration updates; None if there is none."""
-        other = _last_written.get((self._connection, self._definition_key))
-        if other is None or other._stop.is_set() or other._status is _Status.REMOVED:
-            return None
-        return None if reregistration.is_successor(other._definition, self._definition) else other
-
-    def _take_reporters(self) -> None:
-        """Takes over the reporters of unchanged TTL checks from the registration that was just updated.
-
-        Otherwise, closing the older registration would delete the results of these checks.
-        """
-        other, self._predecessor = self._predecessor, None
-        if other is not None:
-            own, theirs = self._reporters, other._reporters
-            for name in own.keys() & reregistration.checks_kept(
-                other._definition, self._definition
-            ):
-                own[name], theirs[name] = theirs[name], own[name]
-
-    def _may_replace(self, definition: KeyValue, state: KeyValue | None, session: Session) -> bool:
-        """Returns whether this registration may overwrite `definition`, which is in the cluster now.
-
-        It may do so unless the definition belongs to a newer registration that is still alive.
-        """
-        fields = validation.json_object(definition.value)
-        if fields is None or definition_fault(fields) is not None:
-            return True
-        if definition.session in (session.id, self._instance.session):
-            return True
-        guarded = state is not None and service_reader.parse_state(state.value).guarded
-        if reregistration.has_precedence(self._rank, definition, guarded=guarded):
-            return True
-        # A definition that is identical to this registration's may be its own, written under an earlier session that
-        # was then lost. Assume so only until the new session is first used. Without that limit, two programs with
-        # identical registrations would replace each other forever.
-        may_be_own = (
-            reregistration.rank_of(definition) == self._rank
-            or session.cluster_id != self._cluster_id
-        )
-        return may_be_own and self._session_unused and self._is_equal(definition.value)
+    def _offer_update(self, writer: InstanceWriter) -> None:
+        """Hands this registration's parts to a writer that may update it, unless it is closed or was removed."""
+        if not self._stop.is_set() and self._status is not _Status.REMOVED:
+            writer.consider_update(self._writer)
 
     def _note_listed(self, session: Session, revision: int) -> None:
         with self._mutex:
             if self._stop.is_set() or session.lost.is_set():
                 return
             self._status, self._seen_revision = _Status.LISTED, revision
-            self._session_unused, self._other = False, None
+            self._session_unused, self._writer.replaced_by = False, None
             self._registered.set()
         if self._logged_error is not None:
             self._logged_error = None
@@ -932,8 +594,8 @@ class Registration(Opening):
         self._seen_revision, self._session_unused = revision, False
         self._status = _Status.REPLACED
         self._registered.clear()
-        if self._other != other.session:
-            self._other = other.session
+        if self._writer.replaced_by != other.session:
+            self._writer.replaced_by = other.session
             _log.warning(
                 "%s is registered by another program now, at %s; this one registers again when that is gone",
                 self._name, _endpoint_in(other.value),
@@ -943,7 +605,7 @@ class Registration(Opening):
         """Watches the definition until the instance or its state has to be written again, or the session is lost."""
         session = self._session
         assert session is not None
-        key = selector(self._definition_key)
+        key = selector(self._writer.definition_key)
         # After a removal, changes of the definition do not matter, so the watch needs no history.
         start_revision = 0 if self._status is _Status.REMOVED else self._seen_revision + 1
         spec = WatchSpec(key, start_revision=start_revision, cluster_id=session.cluster_id)
@@ -1025,38 +687,7 @@ async def write_state(
     await writes.call(calls.SET_STATE, request)
 
 
-def _is_refusal(error: errors.CoordinatorError) -> bool:
-    """Returns whether an error makes retrying useless.
-
-    A lack of space, or an exhausted quota or limit, does not count, because it may end later.
-    """
-    passing = (errors.NotFound, errors.LimitExceeded)
-    refused = isinstance(error, errors.RequestRefused) and not isinstance(error, passing)
-    return refused or isinstance(error, errors.TlsMismatch)
-
-
-def _removal(run: reregistration.Memory, session: Session) -> Cause | None:
-    """Returns the cause of the run's deletion if that cause forbids registering again (see REMOVALS); else None."""
-    if run.removal == Cause.CHECK_FAILED.name and run.definition.kv.session == session.id:
-        return Cause.CHECK_FAILED
-    return Cause.DEREGISTERED if run.removal == Cause.DEREGISTERED.name else None
-
-
-def _as_read(state: InstanceState) -> service_reader.InstanceState:
-    return service_reader.InstanceState(state.status, state.note)
-
-
-def _unchanged(key: str, found: KeyValue | None) -> Compare:
-    return Key(key).mod_revision == (0 if found is None else found.mod_revision)
-
-
 def _endpoint_in(definition: bytes) -> str:
     """Returns the address in a definition, for messages."""
     fields = validation.json_object(definition) or {}
     return f"{fields.get('address')}:{fields.get('port')}"
-
-
-def _naming_register(denied: errors.PermissionDenied) -> errors.PermissionDenied:
-    """Returns the error with the grant that a registration needs. The node sees only that a read is not allowed."""
-    message = denied.message.replace(" ROLE --discover ", " ROLE --register ")
-    return errors.PermissionDenied(message, denied.reason, denied.details)

@@ -58,7 +58,8 @@ async def test_a_report_applies_only_to_its_own_run(stage: Stage, client: aio.Cl
             assert (await results(client))["loop"].status == "critical"
             await until(lambda: "replaced" in repr(old))
             await new.report("loop")
-            new._reporters.clear()  # A program that crashes leaves its report behind.
+            # A program that crashes leaves its report behind.
+            new._results.reporters.clear()
             await new.close()
         await until(lambda: old.registered)
         assert (await results(client))["loop"].status == "critical"

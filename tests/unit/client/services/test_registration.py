@@ -21,7 +21,7 @@ from coordinator_client import (
     aio,
 )
 from coordinator_client._async.core import pacing
-from coordinator_client._sync.services import registration
+from coordinator_client._sync.services import instance_writer
 from coordinator_client._transport import io_sync
 from tests.support.ports import NOWHERE
 from tests.support.waiting import idle, until, wait_until
@@ -379,7 +379,7 @@ async def test_a_failed_change_of_state_is_written_later_unless_an_operator_has_
         monkeypatch.setattr("coordinator_client._async.services.registration.write_state", fail)
         with pytest.raises(type(error)):
             await mine.set_state("passing")
-        await until(lambda: not mine._state_unwritten)
+        await until(lambda: not mine._state.unwritten)
         assert await status_of(client) == expected
 
 
@@ -690,7 +690,7 @@ def test_a_state_set_while_it_registers_is_kept(
             setting.join(0.1)  # it may have to wait for this thread
         return dataclasses.replace(instance, **changes)
 
-    monkeypatch.setattr(registration, "changed", changed)
+    monkeypatch.setattr(instance_writer, "changed", changed)
     with mine:
         setting.join(WAIT_S)
         assert mine.instance.state.status == "warning"

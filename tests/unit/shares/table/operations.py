@@ -168,7 +168,7 @@ async def add_a_note(s, name):
     try:
         await instance.set_state("warning", NOTE)
     except aio.LimitExceeded:
-        assert instance._instance.state.status == "passing", (
+        assert instance.instance.state.status == "passing", (
             "it would register again with the refused state"
         )
         raise
