@@ -40,7 +40,6 @@ REPLACEMENTS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         # A signal handler may raise TimeoutError at any point, so the client's own timeouts have a class of their own.
         (r"\bTimeoutError\b", "io.Expired"),
         (r"\b_async\b", "_sync"),
-        (r"\bcoordinator_client\.aio\b", "coordinator_client"),
         (r"\baio_channel\b", "blocking_channel"),
         # Names of httpx.
         (r"\bAsync(BaseTransport|HTTPTransport|Client)\b", r"\1"),

@@ -208,7 +208,8 @@ def _collect(
 
 def _source(node: ast.expr | None) -> str:
     # The library's modules are not public; their classes are exported by the package.
-    return "" if node is None else re.sub(r"\b(api|model|errors)\.", "", ast.unparse(node))
+    names = "|".join(importlib.import_module(PACKAGE).__all__)
+    return "" if node is None else re.sub(rf"\b[a-z_]+\.(?=({names})\b)", "", ast.unparse(node))
 
 
 def _function(name: str, function: ast.FunctionDef) -> Iterator[str]:

@@ -388,8 +388,8 @@ CORE = f"{BELOW_CORE} coordinator_client._async.core"
 
 
 def on_core(folders: str, third_party: str = "") -> Allowed:
-    """Returns the rule for a folder of the client that may import the core, the public names, and these folders."""
-    own = " ".join(f"coordinator_client.{name}" for name in ("aio", *folders.split()))
+    """Returns the rule for a folder of the client that may import the core and these folders."""
+    own = " ".join(f"coordinator_client.{name}" for name in folders.split())
     return allow(f"{CORE} {own}", third_party)
 
 

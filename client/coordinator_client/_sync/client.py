@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping, Sequence
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, Self
 
-import coordinator_client as api
 from coordinator_client import errors
 from coordinator_client._model import calls, reminders
 from coordinator_client._model import values as model
@@ -30,6 +29,7 @@ from coordinator_client._sync.core.connection import Connection
 from coordinator_client._sync.core.keys import KeySpace
 from coordinator_client._sync.core.numbered_writes import WINDOW_MAX, NumberedWrites
 from coordinator_client._sync.core.session import Session, open_request
+from coordinator_client._sync.core.watch import Watch
 from coordinator_client._sync.core.writes import Writes
 from coordinator_client._sync.recipes.coordination import Coordination
 from coordinator_client._sync.settings.configuration import Configuration
@@ -40,28 +40,42 @@ from coordinator_common import lazy, validation
 from coordinator_common.tls_settings import Tls
 
 if TYPE_CHECKING:
-    from coordinator_client._model import channel_messages
+    from coordinator_client._model import cached_keys, channel_messages
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
     from coordinator_client._services import service_settings, service_table
     from coordinator_client._sync.core import own_rights
-    from coordinator_client._sync.recipes import topic_sessions
+    from coordinator_client._sync.recipes import barrier as barriers
+    from coordinator_client._sync.recipes import channels as subscriptions
+    from coordinator_client._sync.recipes import counter as counters
+    from coordinator_client._sync.recipes import queues, topic_sessions, topics
+    from coordinator_client._sync.services import discovery, registration
     from coordinator_client._sync.services import proxies as stored_proxies
-    from coordinator_client._sync.services import registration
+    from coordinator_client._sync.settings import flags as feature_flags
+    from coordinator_client._sync.views import cache as caches
     from coordinator_client._sync.views import live_view
     from coordinator_common.services import service_rules
 else:
-    declared = lazy.Module("._services.checks")
+    barriers = lazy.Module("._sync.recipes.barrier")
+    cached_keys = lazy.Module("._model.cached_keys")
+    caches = lazy.Module("._sync.views.cache")
     channel_messages = lazy.Module("._model.channel_messages")
+    counters = lazy.Module("._sync.recipes.counter")
+    declared = lazy.Module("._services.checks")
+    discovery = lazy.Module("._sync.services.discovery")
+    feature_flags = lazy.Module("._sync.settings.flags")
     layout = lazy.Module("._services.instances")
     live_view = lazy.Module("._sync.views.live_view")
     own_rights = lazy.Module("._sync.core.own_rights")
+    queues = lazy.Module("._sync.recipes.queues")
     registration = lazy.Module("._sync.services.registration")
     service_rules = lazy.Module("coordinator_common.services.service_rules")
     service_settings = lazy.Module("._services.service_settings")
     service_table = lazy.Module("._services.service_table")
     stored_proxies = lazy.Module("._sync.services.proxies")
+    subscriptions = lazy.Module("._sync.recipes.channels")
     topic_sessions = lazy.Module("._sync.recipes.topic_sessions")
+    topics = lazy.Module("._sync.recipes.topics")
 
 TOPICS_MAX = 1_000
 """The number of recently used topics with `keep_s` whose sessions a client remembers."""
@@ -147,7 +161,7 @@ class Client(
             lambda name, keep_s: topic_sessions.TopicSessions(connection, writes, name, keep_s)
         )
         self._generation = forks.generation()
-        self._generated = weakref.WeakValueDictionary[str, "api.Registration"]()
+        self._generated = weakref.WeakValueDictionary[str, "registration.Registration"]()
         """The registrations whose ids this client has generated, by id.
 
         To update such a registration, a program calls `register` again and passes the id explicitly. This table lets
@@ -286,9 +300,9 @@ class Client(
         version: str | None = None,
         status: str = "passing",
         drain_s: float = 0.0,
-        checks: Mapping[str, api.Check] | None = None,
+        checks: Mapping[str, declared.Check] | None = None,
         wait_s: float | None = None,
-    ) -> api.Registration:
+    ) -> registration.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
         Without `id`, a random id is used. The instance is removed at the end of the `with` block. It is also removed
@@ -306,7 +320,7 @@ class Client(
         Unavailable or LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
-            api.Instance(
+            layout.Instance(
                 service=service,
                 id=validation.text(id, "id") if id else f"{service}-{os.urandom(6).hex()}",
                 generated_id=not id or (isinstance(id, str) and id in self._generated),
@@ -319,7 +333,7 @@ class Client(
                 weight=weight,
                 zone=zone and validation.text(zone, "zone"),
                 version=version and validation.text(version, "version"),
-                state=api.InstanceState(status),
+                state=layout.InstanceState(status),
                 check_definitions={} if checks is None else declared.definitions_of(checks),
             )
         )
@@ -336,19 +350,19 @@ class Client(
         validation.wait(drain_s, "drain_s")
         if wait_s is not None:
             validation.wait(wait_s, "wait_s")
-        registration = api.Registration(
+        made = registration.Registration(
             self._connection, instance, make_session, drain_s, wait_s, self._writes
         )
         if instance.generated_id:
-            self._generated[instance.id] = registration
+            self._generated[instance.id] = made
         self._connection.reminders.add(
-            registration, f"register({service!r})", "the instance is not registered"
+            made, f"register({service!r})", "the instance is not registered"
         )
-        if (reminder := registration._reminder) is not None:
+        if (reminder := made._reminder) is not None:
             # The warning about a forgotten `open` is normally logged when the object is used. But most programs never
             # use their registration object, so without this timer they would only get the warning when they exit.
             reminder.cancel_timer = io.call_later(reminders.UNOPENED_S_MAX, reminder.give)
-        return registration
+        return made
 
     def discover(
         self,
@@ -362,7 +376,7 @@ class Client(
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float | None = None,
         allow_stale: bool = False,
-    ) -> api.ServiceView:
+    ) -> discovery.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
         With `healthy`, the view shows only instances whose status is `passing` or `warning`. If there are none, the
@@ -390,7 +404,7 @@ class Client(
         )
         saver = live_view.saver_for(keep_in, table.service)
         wait_s = None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s")
-        view = api.ServiceView(watch, table, saver, wait_s, on_error, (tag, zone))
+        view = discovery.ServiceView(watch, table, saver, wait_s, on_error, (tag, zone))
         return self._connection.reminders.add(view, f"discover({service!r})", "it has no instances")
 
     def discover_all(
@@ -403,7 +417,7 @@ class Client(
         proxies: bool = True,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         allow_stale: bool = False,
-    ) -> api.ServicesView:
+    ) -> discovery.ServicesView:
         """Returns a view of all services whose names begin with `prefix`, including services that appear later.
 
         The view uses a single watch. The other parameters are the same as for `discover`, and apply to each service.
@@ -420,17 +434,17 @@ class Client(
             lambda service: service_table.ServiceTable(service, *options)
         )
         watch = self._watch_services(layout.ROOT + prefix, allow_stale)
-        view = api.ServicesView(watch, prefix, tables, on_error)
+        view = discovery.ServicesView(watch, prefix, tables, on_error)
         return self._connection.reminders.add(view, "discover_all()", "it has no services")
 
-    def _watch_services(self, prefix: str, allow_stale: bool) -> api.Watch:
+    def _watch_services(self, prefix: str, allow_stale: bool) -> Watch:
         validation.flag(allow_stale, "allow_stale")
         spec = WatchSpec(selector(prefix, prefix=True), snapshot=True, allow_stale=allow_stale)
-        return api.Watch(self._connection, spec)
+        return Watch(self._connection, spec)
 
     def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
-    ) -> tuple[api.Instance, ...]:
+    ) -> tuple[layout.Instance, ...]:
         """Returns the current instances of a service in order of registration.
 
         If proxies, such as load balancers, were set for the service (see `Client.set_service_proxies`), the call
@@ -447,7 +461,7 @@ class Client(
 
         Raises NotFound if there is no such instance.
         """
-        registration.write_state(self._writes, service, id, api.InstanceState(status, note))
+        registration.write_state(self._writes, service, id, layout.InstanceState(status, note))
 
     def deregister(self, service: str, id: str) -> None:
         """Removes another program's instance. A `ServiceView` reports the removal with `Cause.DEREGISTERED`.
@@ -461,7 +475,7 @@ class Client(
         )
         self._writes.call(calls.DEREGISTER, request)
 
-    def set_service_proxies(self, service: str, proxies: Sequence[str | api.Instance]) -> None:
+    def set_service_proxies(self, service: str, proxies: Sequence[str | layout.Instance]) -> None:
         """Sets a service's proxies, such as load balancers, which discovery then returns in place of its instances.
 
         An empty sequence removes the proxies. Each proxy is either host:port, or an `Instance` of the service, which
@@ -470,7 +484,7 @@ class Client(
         published = service_settings.make_proxies(layout.validate_service(service), proxies)
         stored_proxies.write_proxies(self._connection, self._writes, service, published)
 
-    def service_proxies(self, service: str) -> tuple[api.Instance, ...]:
+    def service_proxies(self, service: str) -> tuple[layout.Instance, ...]:
         """Returns the proxies, such as load balancers, that callers are to use in place of a service's instances."""
         return service_settings.read_proxies(
             service, stored_proxies.read_settings(self._connection, service)
@@ -511,7 +525,7 @@ class Client(
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float | None = None,
-    ) -> api.Flags:
+    ) -> feature_flags.Flags:
         """Returns a `Flags` object, which evaluates feature flags.
 
         Use the object as a context manager. It keeps its copy of the flags up to date in the background.
@@ -526,16 +540,15 @@ class Client(
         reached. `keep_in` and `keep_wait_s` work as for `discover`.
         """
         with lazy.importing():
-            from coordinator_client._sync.settings.flags import STORED_AS
             from coordinator_common.flags.definitions import ROOT as FLAGS
         callbacks.check(on_change=on_change, on_stale=on_stale, on_error=on_error)
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
-        saver = live_view.saver_for(keep_in, STORED_AS, (FLAGS,))
+        saver = live_view.saver_for(keep_in, feature_flags.STORED_AS, (FLAGS,))
         wait_s = None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s")
         # The client records in the cluster when each flag was last evaluated. Those writes get no sequence numbers for
         # deduplication, because numbering them would make every program open a session.
         keys = KeySpace(self._connection, Writes(self._connection))
-        flags = api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
+        flags = feature_flags.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
         return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
 
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
@@ -598,7 +611,7 @@ class Client(
 
     def subscribe(
         self, *channels: str | bytes, patterns: Sequence[str | bytes] = ()
-    ) -> api.Subscription:
+    ) -> subscriptions.Subscription:
         """Returns a subscription: a context manager, and an iterator over the messages of these channels.
 
         With `patterns`, the subscription also covers all channels that match one of these patterns, such as `news.*`.
@@ -611,9 +624,11 @@ class Client(
         matching = channel_messages.names(patterns, "patterns")
         if not names and not matching:
             raise errors.InvalidArgument("subscribe needs a channel or a pattern")
-        return api.Subscription(self._connection, names, matching)
+        return subscriptions.Subscription(self._connection, names, matching)
 
-    def channels(self, pattern: str | bytes | None = None) -> tuple[api.ChannelInfo, ...]:
+    def channels(
+        self, pattern: str | bytes | None = None
+    ) -> tuple[channel_messages.ChannelInfo, ...]:
         """Returns the channels that have subscribers or recent messages, sorted by name.
 
         With `pattern`, returns only matching channels.
@@ -622,12 +637,13 @@ class Client(
         request = channel_pb2.ChannelListRequest(pattern=wanted)
         reply = self._connection.call(calls.CHANNEL_LIST, request, safe=True)
         return tuple(
-            api.ChannelInfo(each.name, each.subscribers, each.rate) for each in reply.channels
+            channel_messages.ChannelInfo(each.name, each.subscribers, each.rate)
+            for each in reply.channels
         )
 
     def topic(
         self, name: str, *, keep: int | None = None, keep_s: float | None = None
-    ) -> api.Topic:
+    ) -> topics.Topic:
         """Returns a topic, whose messages are stored, so that readers can continue where they left off.
 
         Old messages are deleted when there are more than `keep` messages, or when they are older than `keep_s` seconds.
@@ -635,7 +651,7 @@ class Client(
         object's `publish` trims the topic to `keep` messages, and `keep_s` applies only to the messages that this
         object publishes.
         """
-        return api.Topic(
+        return topics.Topic(
             self, self._connection, name, keep, keep_s, sessions_for=self._topic_sessions
         )
 
@@ -654,40 +670,42 @@ class Client(
 
     # --- recipes: barriers, counters, queues, caches (docs/guides/queues.md) -------------------------
 
-    def barrier(self, name: str) -> api.Barrier:
+    def barrier(self, name: str) -> barriers.Barrier:
         """Returns a barrier, at which programs wait until it is opened."""
-        return api.Barrier(self, name)
+        return barriers.Barrier(self, name)
 
-    def double_barrier(self, name: str, count: int, *, ttl_s: float = 10.0) -> api.DoubleBarrier:
+    def double_barrier(
+        self, name: str, count: int, *, ttl_s: float = 10.0
+    ) -> barriers.DoubleBarrier:
         """Returns one participant's handle for a barrier that `count` programs enter together and leave together.
 
         `ttl_s` is how many seconds a participant is still counted as present after its program has died.
         """
         calls.ttl_ms(ttl_s, "ttl_s")
         metadata = {"purpose": f"/double-barriers/{validation.name(name, 'barrier')}"}
-        return api.DoubleBarrier(
+        return barriers.DoubleBarrier(
             self, name, count, lambda: self.session(ttl_s=ttl_s, metadata=metadata)
         )
 
-    def counter(self, name: str) -> api.Counter:
+    def counter(self, name: str) -> counters.Counter:
         """Returns a counter, a number that many programs can add to."""
-        return api.Counter(self, name, self._connection.timeout_s)
+        return counters.Counter(self, name, self._connection.timeout_s)
 
-    def queue(self, name: str) -> api.Queue:
+    def queue(self, name: str) -> queues.Queue:
         """Returns a queue: first in, first out."""
-        return api.Queue(self, name)
+        return queues.Queue(self, name)
 
-    def priority_queue(self, name: str) -> api.PriorityQueue:
+    def priority_queue(self, name: str) -> queues.PriorityQueue:
         """Returns a queue in which the item with the lowest priority number comes first."""
-        return api.PriorityQueue(self, name)
+        return queues.PriorityQueue(self, name)
 
     def cache(
         self,
         prefix: str | bytes,
         *,
-        on_change: Callable[[api.CacheChange], object] | None = None,
+        on_change: Callable[[cached_keys.CacheChange], object] | None = None,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
-    ) -> api.Cache:
+    ) -> caches.Cache:
         """Returns a local copy of all keys that start with `prefix`, which is kept up to date in the background.
 
         Use the returned object as a context manager.
@@ -697,7 +715,7 @@ class Client(
         """
         callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
-        cache = api.Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
+        cache = caches.Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
         return self._connection.reminders.add(cache, f"cache({prefix!r})", "it has no keys")
 
 

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import coordinator_client.aio as api
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._transport import io_async as io
 from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
-    from coordinator_client._model import quotas
+    from coordinator_client._model import quotas as model
     from coordinator_client.pb import quota_pb2
 else:
     quota_pb2 = lazy.Module(".pb.quota_pb2")
-    quotas = lazy.Module("._model.quotas")
+    model = lazy.Module("._model.quotas")
 
 
 class Quotas(io.LoopBound):
@@ -57,7 +56,7 @@ class Quotas(io.LoopBound):
                 if limit is not None
             },
         )
-        await self._connection.call(quotas.SET_QUOTA, request, safe=True, timeout_s=timeout_s)
+        await self._connection.call(model.SET_QUOTA, request, safe=True, timeout_s=timeout_s)
 
     async def delete_quota(
         self, *, prefix: str | bytes = b"", user: str = "", timeout_s: float | None = None
@@ -66,22 +65,22 @@ class Quotas(io.LoopBound):
         request = quota_pb2.DeleteQuotaRequest(
             prefix=validation.to_bytes(prefix, "prefix"), user=validation.text(user, "user")
         )
-        await self._connection.call(quotas.DELETE_QUOTA, request, safe=False, timeout_s=timeout_s)
+        await self._connection.call(model.DELETE_QUOTA, request, safe=False, timeout_s=timeout_s)
 
-    async def quotas(self, *, timeout_s: float | None = None) -> tuple[api.Quota, ...]:
+    async def quotas(self, *, timeout_s: float | None = None) -> tuple[model.Quota, ...]:
         """Returns the calling user's quota, and the quotas of the key prefixes that this user may read.
 
         A caller with the role root gets all quotas.
         """
         request = quota_pb2.ListQuotasRequest()
         reply = await self._connection.call(
-            quotas.LIST_QUOTAS, request, safe=True, timeout_s=timeout_s
+            model.LIST_QUOTAS, request, safe=True, timeout_s=timeout_s
         )
-        return tuple(map(quotas.quota_of, reply.quotas))
+        return tuple(map(model.quota_of, reply.quotas))
 
     async def usage(
         self, endpoint: str | None = None, *, timeout_s: float | None = None
-    ) -> tuple[api.Usage, ...]:
+    ) -> tuple[model.Usage, ...]:
         """Returns the calling user's usage of resources, such as keys, sessions and watches.
 
         If the caller has the role root, the result has an entry for every user, and the users who occupy the most space
@@ -90,9 +89,9 @@ class Quotas(io.LoopBound):
         request = quota_pb2.UsageRequest()
         if endpoint is None:
             reply = await self._connection.call(
-                quotas.USAGE, request, safe=True, timeout_s=timeout_s
+                model.USAGE, request, safe=True, timeout_s=timeout_s
             )
         else:
             address = self._connection.address_of(endpoint)
-            reply = await self._connection.call_endpoint(address, quotas.USAGE, request, timeout_s)
-        return tuple(map(quotas.usage_of, reply.users))
+            reply = await self._connection.call_endpoint(address, model.USAGE, request, timeout_s)
+        return tuple(map(model.usage_of, reply.users))

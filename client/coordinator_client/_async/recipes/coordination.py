@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-import coordinator_client.aio as api
 from coordinator_client._async.core import callbacks
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.session import Session, open_request
@@ -15,11 +14,13 @@ from coordinator_client._model.operations import Owner, Put
 from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
+    from coordinator_client._async.recipes import election as elections
     from coordinator_client._async.recipes import lock as locks
     from coordinator_client._recipes import lock_rules
 else:
-    locks = lazy.Module("._async.recipes.lock")
+    elections = lazy.Module("._async.recipes.election")
     lock_rules = lazy.Module("._recipes.lock_rules")
+    locks = lazy.Module("._async.recipes.lock")
 
 
 class Coordination(KeySpace):
@@ -41,9 +42,9 @@ class Coordination(KeySpace):
         reentrant: bool = False,
         owner: str | None = None,
         disconnect_grace_s: float | None = None,
-        on_lost: Callable[[api.Lock], object] | None = None,
+        on_lost: Callable[[locks.Lock], object] | None = None,
         timeout_s: float | None = None,
-    ) -> api.Lock:
+    ) -> locks.Lock:
         """Returns a fair (first come, first served) exclusive lock: a context manager with `acquire` and `release`.
 
         `ttl_s` is how many seconds the holder keeps the lock without a keep-alive. `disconnect_grace_s` is how many
@@ -62,7 +63,7 @@ class Coordination(KeySpace):
             disconnect_grace_s,
             timeout_s,
         )
-        return api.Lock(queue, reentrant, on_lost)
+        return locks.Lock(queue, reentrant, on_lost)
 
     def rwlock(
         self,
@@ -71,9 +72,9 @@ class Coordination(KeySpace):
         ttl_s: float = 10.0,
         owner: str | None = None,
         disconnect_grace_s: float | None = None,
-        on_lost: Callable[[api.Lock], object] | None = None,
+        on_lost: Callable[[locks.Lock], object] | None = None,
         timeout_s: float | None = None,
-    ) -> api.RWLock:
+    ) -> locks.RWLock:
         """Returns a fair read-write lock, held either by many readers (`reader()`) or by one writer (`writer()`)."""
         callbacks.check(on_lost=on_lost)
         reading = self._queue(
@@ -88,8 +89,8 @@ class Coordination(KeySpace):
             disconnect_grace_s,
             timeout_s,
         )
-        return api.RWLock(
-            lambda: api.Lock(reading, False, on_lost), lambda: api.Lock(writing, False, on_lost)
+        return locks.RWLock(
+            lambda: locks.Lock(reading, False, on_lost), lambda: locks.Lock(writing, False, on_lost)
         )
 
     def semaphore(
@@ -100,9 +101,9 @@ class Coordination(KeySpace):
         ttl_s: float = 10.0,
         owner: str | None = None,
         disconnect_grace_s: float | None = None,
-        on_lost: Callable[[api.Semaphore], object] | None = None,
+        on_lost: Callable[[locks.Semaphore], object] | None = None,
         timeout_s: float | None = None,
-    ) -> api.Semaphore:
+    ) -> locks.Semaphore:
         """Returns a semaphore that at most `permits` holders can acquire at once.
 
         The returned object holds one permit at a time. Use it as a context manager, or call `acquire` and `release`.
@@ -113,7 +114,7 @@ class Coordination(KeySpace):
         queue = self._queue(
             lock_rules.SEMAPHORE, name, rule, ttl_s, owner, disconnect_grace_s, timeout_s
         )
-        return api.Semaphore(queue, on_lost)
+        return locks.Semaphore(queue, on_lost)
 
     def election(
         self,
@@ -121,12 +122,12 @@ class Coordination(KeySpace):
         *,
         ttl_s: float = 10.0,
         disconnect_grace_s: float | None = None,
-        on_lost: Callable[[api.Election], object] | None = None,
-    ) -> api.Election:
+        on_lost: Callable[[elections.Election], object] | None = None,
+    ) -> elections.Election:
         """Returns an election: `run` makes this program a candidate, `leader` and `observe` show who leads."""
         rule = lock_rules.Exclusive("candidate")
         queue = self._queue(lock_rules.ELECTION, name, rule, ttl_s, None, disconnect_grace_s)
-        return api.Election(queue, on_lost)
+        return elections.Election(queue, on_lost)
 
     async def guarded_put(
         self,

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Self
 
-import coordinator_client.aio as api
 from coordinator_client import errors
 from coordinator_client._async.core.cleanup import OnFailure
 from coordinator_client._async.core.deadline import Deadline
@@ -23,13 +22,16 @@ from coordinator_client._services.service_table import (
     ServiceTable,
     ServiceTables,
 )
-from coordinator_common import validation
+from coordinator_common import lazy, validation
 from coordinator_common.logs import log as _log
 from coordinator_common.services import service_rules
 
 if TYPE_CHECKING:
     from coordinator_client._async.views.view_saver import ViewSaver
+    from coordinator_client._services import balancing
     from coordinator_client._services.stored_views import StoredView
+else:
+    balancing = lazy.Module("._services.balancing")
 
 FILL_TIMEOUT_S = 10.0
 
@@ -137,19 +139,19 @@ class ServiceView(LiveView[Change]):
 
     def balancer(
         self,
-        policy: api.Policy | None = None,
+        policy: balancing.Policy | None = None,
         *,
         tag: str | None = None,
         zone: str | None = None,
         ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
-    ) -> api.Balancer:
+    ) -> balancing.Balancer:
         """Returns a balancer that spreads calls over the healthy instances of this view; see `Balancer`.
 
         `policy` chooses the instance for each call; the default is `RoundRobin`. If `tag` or `zone` is given, only
         instances with that tag or in that zone are used. `ejection` says when the balancer temporarily stops calling an
         instance whose calls fail; None means never.
         """
-        balancer = api.Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
+        balancer = balancing.Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
         balancer._view = self
         return balancer
 

@@ -7,7 +7,6 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, overload
 
-import coordinator_client.aio as api
 from coordinator_client import errors
 from coordinator_client._async.core import callbacks
 from coordinator_client._async.core.keys import KeySpace
@@ -15,9 +14,11 @@ from coordinator_client._async.core.session import Session, open_request
 from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
+    from coordinator_client._async.settings import live_config
     from coordinator_client._async.settings import reporter as reporting
     from coordinator_client._async.views import live_view
 else:
+    live_config = lazy.Module("._async.settings.live_config")
     live_view = lazy.Module("._async.views.live_view")
     reporting = lazy.Module("._async.settings.reporter")
 
@@ -47,7 +48,7 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
-    ) -> api.LiveConfig[dict[str, Any]]: ...
+    ) -> live_config.LiveConfig[dict[str, Any]]: ...
 
     @overload
     def config[SettingsT](
@@ -65,7 +66,7 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
-    ) -> api.LiveConfig[SettingsT]: ...
+    ) -> live_config.LiveConfig[SettingsT]: ...
 
     def config(
         self,
@@ -82,7 +83,7 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
-    ) -> api.LiveConfig[Any]:
+    ) -> live_config.LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
         `profile` is the name of a set of additional settings, such as `production`. Several profiles can be given as a
@@ -130,7 +131,7 @@ class Configuration(KeySpace):
         saver = live_view.saver_for(
             keep_in, title, [keys.prefix_of(each) for each in request.all_applications]
         )
-        config = api.LiveConfig(
+        config = live_config.LiveConfig(
             request,
             lambda prefix: self.watch(prefix, prefix=True, snapshot=True, progress=True),
             into,

@@ -5,17 +5,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import coordinator_client as api
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client._transport import io_sync as io
 from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
-    from coordinator_client._model import webhooks
+    from coordinator_client._model import webhooks as model
     from coordinator_client.pb import webhook_pb2
 else:
     webhook_pb2 = lazy.Module(".pb.webhook_pb2")
-    webhooks = lazy.Module("._model.webhooks")
+    model = lazy.Module("._model.webhooks")
 
 
 class Webhooks(io.LoopBound):
@@ -32,7 +31,7 @@ class Webhooks(io.LoopBound):
         service: str | None = None,
         start_revision: int = 0,
         timeout_s: float | None = None,
-    ) -> api.Webhook:
+    ) -> model.Webhook:
         """Creates a webhook, through which the cluster sends changes to a URL.
 
         The webhook covers one `prefix`, one `key` or one `service`; without any of these, it covers all keys.
@@ -46,23 +45,23 @@ class Webhooks(io.LoopBound):
             service=None if service is None else validation.text(service, "service"),
             start_revision=validation.whole(start_revision, "start_revision"),
         )
-        reply = self._connection.call(webhooks.CREATE, request, safe=False, timeout_s=timeout_s)
-        return webhooks.webhook_of(reply.webhook, reply.secret)
+        reply = self._connection.call(model.CREATE, request, safe=False, timeout_s=timeout_s)
+        return model.webhook_of(reply.webhook, reply.secret)
 
-    def webhooks(self, *, timeout_s: float | None = None) -> tuple[api.Webhook, ...]:
+    def webhooks(self, *, timeout_s: float | None = None) -> tuple[model.Webhook, ...]:
         """Returns the user's webhooks. With the role root, it returns the webhooks of all users."""
         request = webhook_pb2.ListWebhooksRequest()
-        reply = self._connection.call(webhooks.LIST, request, safe=True, timeout_s=timeout_s)
-        return tuple(map(webhooks.webhook_of, reply.webhooks))
+        reply = self._connection.call(model.LIST, request, safe=True, timeout_s=timeout_s)
+        return tuple(map(model.webhook_of, reply.webhooks))
 
-    def webhook(self, id: str, *, timeout_s: float | None = None) -> api.Webhook:
+    def webhook(self, id: str, *, timeout_s: float | None = None) -> model.Webhook:
         """Returns a webhook. Raises NotFound if it does not exist.
 
         A webhook of another user is reported as NotFound, unless the caller has the role root.
         """
         request = webhook_pb2.GetWebhookRequest(id=validation.text(id, "id"))
-        reply = self._connection.call(webhooks.GET, request, safe=True, timeout_s=timeout_s)
-        return webhooks.webhook_of(reply.webhook)
+        reply = self._connection.call(model.GET, request, safe=True, timeout_s=timeout_s)
+        return model.webhook_of(reply.webhook)
 
     def change_webhook(
         self,
@@ -71,7 +70,7 @@ class Webhooks(io.LoopBound):
         paused: bool | None = None,
         url: str | None = None,
         timeout_s: float | None = None,
-    ) -> api.Webhook:
+    ) -> model.Webhook:
         """Pauses a webhook, resumes it where it stopped, or changes its URL. Raises NotFound if it does not exist."""
         request = webhook_pb2.ChangeWebhookRequest(
             id=validation.text(id, "id"),
@@ -79,10 +78,10 @@ class Webhooks(io.LoopBound):
         )
         if paused is not None:
             request.paused = bool(paused)
-        reply = self._connection.call(webhooks.CHANGE, request, safe=True, timeout_s=timeout_s)
-        return webhooks.webhook_of(reply.webhook)
+        reply = self._connection.call(model.CHANGE, request, safe=True, timeout_s=timeout_s)
+        return model.webhook_of(reply.webhook)
 
-    def test_webhook(self, id: str, *, timeout_s: float | None = None) -> api.WebhookDelivery:
+    def test_webhook(self, id: str, *, timeout_s: float | None = None) -> model.WebhookDelivery:
         """Makes the cluster send one test request to the webhook's URL, and returns the result.
 
         In the request's body, `type` is `test`. Raises NotFound if there is no such webhook.
@@ -90,12 +89,12 @@ class Webhooks(io.LoopBound):
         The default timeout of this call is 10 seconds longer than the client's timeout.
         """
         if timeout_s is None:
-            timeout_s = self._connection.timeout_s + webhooks.TARGET_TIMEOUT_S
+            timeout_s = self._connection.timeout_s + model.TARGET_TIMEOUT_S
         request = webhook_pb2.TestWebhookRequest(id=validation.text(id, "id"))
-        reply = self._connection.call(webhooks.TEST, request, safe=False, timeout_s=timeout_s)
-        return webhooks.delivery_of(reply.delivery)
+        reply = self._connection.call(model.TEST, request, safe=False, timeout_s=timeout_s)
+        return model.delivery_of(reply.delivery)
 
     def delete_webhook(self, id: str, *, timeout_s: float | None = None) -> None:
         """Deletes a webhook. Raises NotFound if it does not exist."""
         request = webhook_pb2.DeleteWebhookRequest(id=validation.text(id, "id"))
-        self._connection.call(webhooks.DELETE, request, safe=False, timeout_s=timeout_s)
+        self._connection.call(model.DELETE, request, safe=False, timeout_s=timeout_s)

@@ -8,7 +8,6 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, overload
 
-import coordinator_client as api
 from coordinator_client import errors
 from coordinator_client._sync.core import callbacks
 from coordinator_client._sync.core.keys import KeySpace
@@ -16,9 +15,11 @@ from coordinator_client._sync.core.session import Session, open_request
 from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
+    from coordinator_client._sync.settings import live_config
     from coordinator_client._sync.settings import reporter as reporting
     from coordinator_client._sync.views import live_view
 else:
+    live_config = lazy.Module("._sync.settings.live_config")
     live_view = lazy.Module("._sync.views.live_view")
     reporting = lazy.Module("._sync.settings.reporter")
 
@@ -48,7 +49,7 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
-    ) -> api.LiveConfig[dict[str, Any]]: ...
+    ) -> live_config.LiveConfig[dict[str, Any]]: ...
 
     @overload
     def config[SettingsT](
@@ -66,7 +67,7 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
-    ) -> api.LiveConfig[SettingsT]: ...
+    ) -> live_config.LiveConfig[SettingsT]: ...
 
     def config(
         self,
@@ -83,7 +84,7 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
-    ) -> api.LiveConfig[Any]:
+    ) -> live_config.LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
         `profile` is the name of a set of additional settings, such as `production`. Several profiles can be given as a
@@ -131,7 +132,7 @@ class Configuration(KeySpace):
         saver = live_view.saver_for(
             keep_in, title, [keys.prefix_of(each) for each in request.all_applications]
         )
-        config = api.LiveConfig(
+        config = live_config.LiveConfig(
             request,
             lambda prefix: self.watch(prefix, prefix=True, snapshot=True, progress=True),
             into,
