@@ -22,11 +22,19 @@ if typing.TYPE_CHECKING:
     from coordinator_client._model.operations import Range as Range
     from coordinator_client._model.quotas import Quota as Quota
     from coordinator_client._model.quotas import Usage as Usage
-    from coordinator_client._model.values import Access as Access
-    from coordinator_client._model.values import AccessExplanation as AccessExplanation
-    from coordinator_client._model.values import Alarm as Alarm
-    from coordinator_client._model.values import ApiToken as ApiToken
-    from coordinator_client._model.values import AuthStatus as AuthStatus
+    from coordinator_client._model.records import Access as Access
+    from coordinator_client._model.records import AccessExplanation as AccessExplanation
+    from coordinator_client._model.records import Alarm as Alarm
+    from coordinator_client._model.records import ApiToken as ApiToken
+    from coordinator_client._model.records import AuthStatus as AuthStatus
+    from coordinator_client._model.records import Member as Member
+    from coordinator_client._model.records import MemberStatus as MemberStatus
+    from coordinator_client._model.records import Permission as Permission
+    from coordinator_client._model.records import Role as Role
+    from coordinator_client._model.records import SavedSnapshot as SavedSnapshot
+    from coordinator_client._model.records import SessionRecord as SessionRecord
+    from coordinator_client._model.records import Token as Token
+    from coordinator_client._model.records import User as User
     from coordinator_client._model.values import Cause as Cause
     from coordinator_client._model.values import DeleteResult as DeleteResult
     from coordinator_client._model.values import Event as Event
@@ -34,17 +42,9 @@ if typing.TYPE_CHECKING:
     from coordinator_client._model.values import EventType as EventType
     from coordinator_client._model.values import KeyValue as KeyValue
     from coordinator_client._model.values import KeyVersion as KeyVersion
-    from coordinator_client._model.values import Member as Member
-    from coordinator_client._model.values import MemberStatus as MemberStatus
-    from coordinator_client._model.values import Permission as Permission
     from coordinator_client._model.values import PutResult as PutResult
     from coordinator_client._model.values import RangeResult as RangeResult
-    from coordinator_client._model.values import Role as Role
-    from coordinator_client._model.values import SavedSnapshot as SavedSnapshot
-    from coordinator_client._model.values import SessionRecord as SessionRecord
-    from coordinator_client._model.values import Token as Token
     from coordinator_client._model.values import TxnResult as TxnResult
-    from coordinator_client._model.values import User as User
     from coordinator_client._model.webhooks import Webhook as Webhook
     from coordinator_client._model.webhooks import WebhookDelivery as WebhookDelivery
     from coordinator_client._process.sigterm import drain_on_sigterm as drain_on_sigterm

@@ -1,14 +1,5 @@
 """Lists the library's public names by the module that defines them. `aio.py` repeats the list for type checkers."""
 
-VALUES = (
-    "Access Cause DeleteResult Event EventBatch EventType KeyValue KeyVersion PutResult "
-    "RangeResult TxnResult"
-)
-RECORDS = (
-    "AccessExplanation Alarm ApiToken AuthStatus Member MemberStatus Permission Role "
-    "SavedSnapshot SessionRecord Token User"
-)
-
 
 def homes(client: str, channel: str) -> dict[str, str]:
     """Returns a mapping from each module to its public names, for either the blocking or the asyncio client.
@@ -39,8 +30,14 @@ def homes(client: str, channel: str) -> dict[str, str]:
         "._model.compares": "Compare Key Prefix Span",
         "._model.operations": "Delete Get Nested Operation Put Range",
         "._model.quotas": "Quota Usage",
-        "._model.records": RECORDS,
-        "._model.values": VALUES,
+        "._model.records": (
+            "Access AccessExplanation Alarm ApiToken AuthStatus Member MemberStatus Permission Role "
+            "SavedSnapshot SessionRecord Token User"
+        ),
+        "._model.values": (
+            "Cause DeleteResult Event EventBatch EventType KeyValue KeyVersion PutResult RangeResult "
+            "TxnResult"
+        ),
         "._model.webhooks": "Webhook WebhookDelivery",
         "._process.sigterm": "drain_on_sigterm",
         "._recipes.leaders": "Leader",

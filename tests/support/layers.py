@@ -417,10 +417,7 @@ CLIENT_PACKAGES = {
     "coordinator_common.http2": allow(
         "coordinator_common.http2 coordinator_common.pickling", "hpack msgspec"
     ),
-    "_model.values": allow(
-        "coordinator_client._model.records coordinator_client._names coordinator_common.lazy",
-        "msgspec",
-    ),
+    "_model.values": allow("", "msgspec"),
     "openfeature": allow(LIBRARY, "openfeature"),
     "tracing": allow(LIBRARY, "opentelemetry"),
     "pb": allow("coordinator_client.pb", "grpc google"),

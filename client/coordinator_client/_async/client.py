@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from coordinator_client._async.settings import flags as feature_flags
     from coordinator_client._async.views import cache as caches
     from coordinator_client._async.views import live_view
-    from coordinator_client._model import cached_keys, channel_messages
+    from coordinator_client._model import cached_keys, channel_messages, records
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
     from coordinator_client._services import service_settings, service_table
@@ -68,6 +68,7 @@ else:
     live_view = lazy.Module("._async.views.live_view")
     own_rights = lazy.Module("._async.core.own_rights")
     queues = lazy.Module("._async.recipes.queues")
+    records = lazy.Module("._model.records")
     registration = lazy.Module("._async.services.registration")
     service_rules = lazy.Module("coordinator_common.services.service_rules")
     service_settings = lazy.Module("._services.service_settings")
@@ -251,9 +252,9 @@ class Client(
         session = Session(self._connection, request, on_lost, self._writes, by_clock=True)
         return self._connection.reminders.add(session, "session()", "the cluster does not have it")
 
-    async def sessions(self, *, local: bool = False) -> tuple[model.SessionRecord, ...]:
+    async def sessions(self, *, local: bool = False) -> tuple[records.SessionRecord, ...]:
         """Returns all open sessions of the cluster, in ascending order of their ids."""
-        found: list[model.SessionRecord] = []
+        found: list[records.SessionRecord] = []
         while True:
             request = session_pb2.SessionListRequest(
                 local=validation.flag(local, "local"), start_after=found[-1].id if found else 0
@@ -263,7 +264,7 @@ class Client(
             if not reply.more or not reply.sessions:
                 return tuple(found)
 
-    async def get_session(self, id: int, *, local: bool = False) -> model.SessionRecord:
+    async def get_session(self, id: int, *, local: bool = False) -> records.SessionRecord:
         """Returns a session and the keys it owns. Raises SessionNotFound if no open session has this id."""
         request = session_pb2.SessionGetRequest(
             id=owner_id(id, "id", LEASE_ID_MIN), local=validation.flag(local, "local")
@@ -505,7 +506,7 @@ class Client(
         """
         # A local read can't ask for the rights first, because that needs a majority.
         if local or (await own_rights.own_rights(self._connection)).allow(
-            model.Access.READ, layout.ROOT, prefix=True
+            records.Access.READ, layout.ROOT, prefix=True
         ):
             with contextlib.suppress(errors.PermissionDenied):
                 found = await self.children(layout.ROOT, local=local)
@@ -665,7 +666,7 @@ class Client(
 
     async def status(
         self, endpoint: str | None = None, *, digest: bool = False, timeout_s: float | None = None
-    ) -> model.MemberStatus:
+    ) -> records.MemberStatus:
         """Returns the status of the member at `endpoint`; by default, of the member that the client is using."""
         request = cluster_pb2.StatusRequest(digest=validation.flag(digest, "digest"))
         if endpoint is None:

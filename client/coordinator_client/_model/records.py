@@ -1,11 +1,19 @@
-"""The types for sessions, members and accounts. Import them from `values`, which loads this module lazily."""
+"""The types for sessions, members and accounts. A program loads them when it first needs one."""
 
+import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from coordinator_client._model.values import Access
 from coordinator_common.prefixes import prefix_end
+
+
+class Access(enum.Enum):
+    """The kind of access that a permission grants."""
+
+    READ = "read"
+    WRITE = "write"
+    READ_WRITE = "read-write"
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import contextlib
 import hashlib
 from pathlib import Path
 
-from coordinator_client._model import values as model
+from coordinator_client._model import records
 from coordinator_client.errors import CoordinatorError
 from coordinator_client.pb import cluster_pb2 as pb
 from coordinator_common.files import private
@@ -51,7 +51,7 @@ class IncomingSnapshot:
         self._digest.update(pending[:-_TRAILER_SIZE])
         self._tail = pending[-_TRAILER_SIZE:]
 
-    def finish(self) -> model.SavedSnapshot:
+    def finish(self) -> records.SavedSnapshot:
         """Verifies the file, syncs it to disk and renames it. Raises SnapshotDamaged."""
         whole = self.received == self._about.size_bytes
         if not whole or self._tail != _TRAILER_MAGIC + self._digest.digest():
@@ -59,7 +59,7 @@ class IncomingSnapshot:
             raise SnapshotDamaged("the received snapshot is damaged: save it again")
         private.put_in_place(self._file, self._path)
         about = self._about
-        return model.SavedSnapshot(
+        return records.SavedSnapshot(
             str(self._path),
             about.header.cluster_id,
             about.header.member_id,

@@ -5,18 +5,9 @@ from __future__ import annotations
 import enum
 from dataclasses import Field, FrozenInstanceError, dataclass, field, make_dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import msgspec
-
-from coordinator_client import _names
-from coordinator_common import lazy
-
-if TYPE_CHECKING:
-    from coordinator_client._model.records import *  # noqa: F403  the names that the else branch exports lazily
-else:
-    __all__ = f"{_names.VALUES} {_names.RECORDS}".split()
-    _, __getattr__, __dir__ = lazy.exports(globals(), {"._model.records": _names.RECORDS})
 
 LISTING_TRUTH = (
     "nothing has been fetched yet, so this is neither true nor false: read it in a loop, or use "
@@ -258,11 +249,3 @@ class TxnResult:
 
     def __bool__(self) -> bool:
         return self.succeeded
-
-
-class Access(enum.Enum):
-    """The kind of access that a permission grants."""
-
-    READ = "read"
-    WRITE = "write"
-    READ_WRITE = "read-write"

@@ -1,17 +1,21 @@
 """The part of the client for users, roles and permissions."""
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from coordinator_client import errors
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._model import calls
-from coordinator_client._model import values as model
 from coordinator_client._model.calls import Method
 from coordinator_client._model.compares import selector
 from coordinator_client._transport import io_async as io
 from coordinator_client.pb import auth_pb2
-from coordinator_common import validation
+from coordinator_common import lazy, validation
+
+if TYPE_CHECKING:
+    from coordinator_client._model import records
+else:
+    records = lazy.Module("._model.records")
 
 
 class Accounts(io.LoopBound):
@@ -24,14 +28,16 @@ class Accounts(io.LoopBound):
 
     _connection: Connection
 
-    async def auth_status(self) -> model.AuthStatus:
+    async def auth_status(self) -> records.AuthStatus:
         """Returns whether authentication is on, and which user this client is."""
         reply = await self._connection.call(
             calls.AUTH_STATUS, auth_pb2.AuthStatusRequest(), safe=True
         )
-        return model.AuthStatus(reply.enabled, reply.user, tuple(reply.roles), reply.auth_revision)
+        return records.AuthStatus(
+            reply.enabled, reply.user, tuple(reply.roles), reply.auth_revision
+        )
 
-    async def issue_token(self, user: str, password: str) -> model.Token:
+    async def issue_token(self, user: str, password: str) -> records.Token:
         """Returns a login token for use outside this library, such as in the HTTP header `Authorization: Bearer …`.
 
         Raises LoginFailed for a wrong user name or password. If authentication is off, raises RequestRefused with the
@@ -41,7 +47,7 @@ class Accounts(io.LoopBound):
             user=validation.text(user, "user"), password=_password(password)
         )
         reply = await self._connection.call(calls.LOGIN, request, safe=True)
-        return model.Token(reply.token, reply.ttl_ms / 1000)
+        return records.Token(reply.token, reply.ttl_ms / 1000)
 
     async def log_out(self, token: str) -> None:
         """Ends the login of a token from `issue_token` on all nodes, unless it has ended already. Needs no rights."""
@@ -98,11 +104,11 @@ class Accounts(io.LoopBound):
         if name == login.user:
             login.change_password(password)
 
-    async def get_user(self, name: str) -> model.User:
+    async def get_user(self, name: str) -> records.User:
         """Returns a user with the names of its roles. Raises NotFound if the user does not exist."""
         request = auth_pb2.GetUserRequest(name=validation.text(name, "name"))
         reply = await self._connection.call(calls.GET_USER, request, safe=True)
-        return model.User(name, tuple(reply.roles), reply.has_password)
+        return records.User(name, tuple(reply.roles), reply.has_password)
 
     async def users(self) -> tuple[str, ...]:
         """Returns the names of all users, in ascending order."""
@@ -139,7 +145,7 @@ class Accounts(io.LoopBound):
 
     async def create_api_token(
         self, user: str, *, description: str = "", secret: str | None = None
-    ) -> model.ApiToken:
+    ) -> records.ApiToken:
         """Creates a long-lived token that acts as `user`, for programs that can't log in.
 
         Raises NotFound if the user does not exist, and AlreadyExists if another token has the same secret.
@@ -160,9 +166,9 @@ class Accounts(io.LoopBound):
         request = auth_pb2.RevokeTokenRequest(id=validation.text(id, "id"))
         await self._change(calls.REVOKE_TOKEN, request)
 
-    async def api_tokens(self) -> tuple[model.ApiToken, ...]:
+    async def api_tokens(self) -> tuple[records.ApiToken, ...]:
         """Returns all API tokens, without their secrets, in ascending order of the id."""
-        found: list[model.ApiToken] = []
+        found: list[records.ApiToken] = []
         while True:
             request = auth_pb2.ListTokensRequest(start_after=found[-1].id if found else "")
             reply = await self._connection.call(calls.LIST_TOKENS, request, safe=True)
@@ -182,11 +188,11 @@ class Accounts(io.LoopBound):
         request = auth_pb2.DeleteRoleRequest(name=validation.text(name, "name"))
         await self._change(calls.DELETE_ROLE, request)
 
-    async def get_role(self, name: str) -> model.Role:
+    async def get_role(self, name: str) -> records.Role:
         """Returns a role with its permissions. Raises NotFound if the role does not exist."""
         request = auth_pb2.GetRoleRequest(name=validation.text(name, "name"))
         reply = await self._connection.call(calls.GET_ROLE, request, safe=True)
-        return model.Role(name, tuple(map(calls.permission, reply.permissions)))
+        return records.Role(name, tuple(map(calls.permission, reply.permissions)))
 
     async def roles(self) -> tuple[str, ...]:
         """Returns the names of all roles, in ascending order."""
@@ -197,7 +203,7 @@ class Accounts(io.LoopBound):
     async def grant_permission(
         self,
         role: str,
-        access: model.Access | str,
+        access: records.Access | str,
         key: str | bytes,
         *,
         prefix: bool = False,
@@ -236,12 +242,12 @@ class Accounts(io.LoopBound):
     async def explain_access(
         self,
         user: str,
-        access: model.Access | str,
+        access: records.Access | str,
         key: str | bytes,
         *,
         prefix: bool = False,
         range_end: str | bytes | None = None,
-    ) -> model.AccessExplanation:
+    ) -> records.AccessExplanation:
         """Returns whether a user may access a key, or all keys of a prefix or range, and why."""
         request = auth_pb2.ExplainRequest(
             user=validation.text(user, "user"),
@@ -250,7 +256,7 @@ class Accounts(io.LoopBound):
             ),
         )
         reply = await self._connection.call(calls.EXPLAIN, request, safe=True)
-        return model.AccessExplanation(reply.allowed, reply.reason)
+        return records.AccessExplanation(reply.allowed, reply.reason)
 
 
 def _password(password: str) -> str:

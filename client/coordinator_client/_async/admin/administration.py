@@ -14,7 +14,6 @@ from coordinator_client import errors
 from coordinator_client._async.core import callbacks
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._model import calls
-from coordinator_client._model import values as model
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import CallFailed, Decision, decide, error_of
 from coordinator_client._transport.flow import Waits
@@ -22,8 +21,9 @@ from coordinator_client.pb import cluster_pb2
 from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
-    from coordinator_client._model import snapshots
+    from coordinator_client._model import records, snapshots
 else:
+    records = lazy.Module("._model.records")
     snapshots = lazy.Module("._model.snapshots")
 
 PROMOTE_PAUSE_S = 0.2
@@ -40,7 +40,7 @@ class Administration(io.LoopBound):
 
     async def members(
         self, *, linearizable: bool = False, lag: bool = False, timeout_s: float | None = None
-    ) -> tuple[model.Member, ...]:
+    ) -> tuple[records.Member, ...]:
         """Returns the members of the cluster, in ascending order of their names.
 
         With `linearizable`, the list is confirmed by a majority; otherwise it is the answering node's own list. With
@@ -57,7 +57,7 @@ class Administration(io.LoopBound):
 
     async def add_member(
         self, name: str, peer_address: str, *, timeout_s: float | None = None
-    ) -> model.Member:
+    ) -> records.Member:
         """Adds a member as a learner, which does not vote. Afterwards, start its node with `coordinator serve --join`.
 
         `peer_address` is the address at which the new member will listen for the other members. If the cluster has
@@ -75,7 +75,7 @@ class Administration(io.LoopBound):
 
     async def promote_member(
         self, member: int | str, *, wait: bool = False, timeout_s: float | None = None
-    ) -> model.Member:
+    ) -> records.Member:
         """Makes a learner a voter. Raises RequestRefused with the reason LEARNER_BEHIND if it has not caught up.
 
         With `wait`, the call keeps trying until the learner has caught up, for at most `timeout_s` seconds.
@@ -113,7 +113,7 @@ class Administration(io.LoopBound):
 
     async def update_member_address(
         self, member: int | str, peer_address: str, *, timeout_s: float | None = None
-    ) -> model.Member:
+    ) -> records.Member:
         """Changes the address at which a member listens for the other members."""
         address = validation.text(peer_address, "peer_address")
         id = await self._id_of(member, timeout_s)
@@ -161,7 +161,7 @@ class Administration(io.LoopBound):
         *,
         progress: Callable[[int, int], object] | None = None,
         timeout_s: float | None = None,
-    ) -> model.SavedSnapshot:
+    ) -> records.SavedSnapshot:
         """Saves the whole state of the cluster to a file, from which the cluster can be restored.
 
         The file contains every write that was completed before this call. An existing file is replaced, but only after
@@ -210,7 +210,7 @@ class Administration(io.LoopBound):
         target: Path,
         progress: Callable[[int, int], object] | None,
         timeout_s: float,
-    ) -> model.SavedSnapshot:
+    ) -> records.SavedSnapshot:
         incoming = await io.run_blocking(lambda: snapshots.IncomingSnapshot(target, first.about))
         try:
             while not incoming.complete:
@@ -230,7 +230,7 @@ class Administration(io.LoopBound):
         return named(found, member).id
 
 
-def named(members: Sequence[model.Member], member: int | str) -> model.Member:
+def named(members: Sequence[records.Member], member: int | str) -> records.Member:
     """Returns the member with the given name or id; the id may be given as text. Raises NotFound."""
     if isinstance(member, str):
         for found in members:

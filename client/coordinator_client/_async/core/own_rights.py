@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from coordinator_client import errors
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._model import calls
-from coordinator_client._model.values import Access, Permission
+from coordinator_client._model.records import Access, Permission
 from coordinator_client.pb import auth_pb2
 from coordinator_common.prefixes import prefix_end
 

@@ -6,7 +6,8 @@ from coordinator_client import errors
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.own_rights import own_rights
 from coordinator_client._model.operations import Put
-from coordinator_client._model.values import Access, KeyValue
+from coordinator_client._model.records import Access
+from coordinator_client._model.values import KeyValue
 from coordinator_client._process import forks
 from coordinator_client._process.shared_names import SharedNames
 from coordinator_client._transport import io_async as io

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from coordinator_client import errors
 from coordinator_client._model import calls
-from coordinator_client._model.values import Access, Permission
+from coordinator_client._model.records import Access, Permission
 from coordinator_client._process import signals
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client.pb import auth_pb2

@@ -5,7 +5,8 @@ import time
 
 from coordinator_client import errors
 from coordinator_client._model.operations import Put
-from coordinator_client._model.values import Access, KeyValue
+from coordinator_client._model.records import Access
+from coordinator_client._model.values import KeyValue
 from coordinator_client._process import forks, signals
 from coordinator_client._process.shared_names import SharedNames
 from coordinator_client._sync.core.keys import KeySpace
