@@ -169,10 +169,10 @@ def instructions(source: Path) -> Iterator[tuple[str, str]]:
             yield instruction, rest
 
 
-def pinned_wheels(python: str = sys.executable) -> Path:
-    """Returns a folder with the packages that the image needs, for this Python."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    pins = ROOT / "deploy/constraints.txt"
+def pinned_wheels(python: str = sys.executable, source: Path = ROOT) -> Path:
+    """Returns a folder with the packages that a checkout's image needs, for this Python."""
+    project = tomllib.loads((source / "pyproject.toml").read_text())
+    pins = source / "deploy/constraints.txt"
     wanted = [*project["project"]["dependencies"], *project["build-system"]["requires"]]
     version = output([python, "-VV"])
     digest = hashlib.sha256(repr((version, wanted, pins.read_text())).encode()).hexdigest()

@@ -1,11 +1,10 @@
 """A real Podman with its own storage, on a simulated machine without access to other networks.
 
-No registry is used. The base image is Debian 12 with its Python 3.11, and pip finds the packages in a folder.
+No registry is used. The base image is that of base_image.py, and pip finds the packages in a folder.
 """
 
 import json
 import os
-import re
 import resource
 import shlex
 import shutil
@@ -23,9 +22,10 @@ from scripts.environment import ROOT
 from tests.clients import packages
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import network
-from tests.containers.engine import WAIT_S, output, pinned_wheels, run
+from tests.containers import base_image
+from tests.containers.engine import BASE_VARIABLES, WAIT_S, output, run
 
-(BASE,) = re.findall(r"ARG BASE=(.+)", (ROOT / "deploy/Containerfile").read_text())
+BASE = base_image.name()
 """The name of the real base image. Our substitute gets this name, so that the manual's commands find it."""
 HELPERS = Path("/usr/lib/podman")
 
@@ -124,28 +124,18 @@ def started() -> Iterator[Podman]:
         stack.callback(run, ["umount", str(folder / "storage/overlay")])
         podman = Podman(folder, machine.namespace)
         stack.callback(podman.clear)
+        files, wheels = (
+            shlex.quote(str(each())) for each in (base_image.archive, base_image.wheels)
+        )
         tried = podman.attempt(f"""
-            podman import --quiet --change 'ENV PATH=/usr/sbin:/usr/bin' {shlex.quote(str(debian()))} {BASE}
+            podman import --quiet --change 'ENV PATH={BASE_VARIABLES["PATH"]}' {files} {BASE}
             podman run --rm {BASE} true
         """)
         if tried.returncode:
             pytest.skip(f"can't run containers: {tried.stderr[-500:]}")
         podman.run(f"""
-            podman run --name base --volume {shlex.quote(str(pinned_wheels()))}:/mnt:ro {BASE} cp -r /mnt /wheels
+            podman run --name base --volume {wheels}:/mnt:ro {BASE} cp -r /mnt /wheels
             podman commit --change 'ENV PIP_NO_INDEX=1' --change 'ENV PIP_FIND_LINKS=/wheels' base {BASE}
             podman rm base
         """)
         yield podman
-
-
-def debian() -> Path:
-    """Returns an archive with the files of a minimal Debian 12."""
-    packages.need("debootstrap")
-    folder = packages.CACHE / "base-image"
-    packages.install(
-        ["debootstrap", "--variant=minbase", "--include=python3-venv", "bookworm", "root"],
-        ["tar", "-cf", "root.tar", "--exclude=*.deb", "-C", "root", "."],
-        ["rm", "-r", "--one-file-system", "root"],
-        into=folder,
-    )
-    return folder / "root.tar"

@@ -1,7 +1,7 @@
 """Builds images without a registry, as archives that containerd imports.
 
-The base image is Debian 12 with conda-forge's Python in /usr/local. It is cached, and already has the pinned
-dependencies, so that the steps of the Containerfile take only seconds.
+The base image is that of tests/containers/base_image.py, to which the pinned dependencies are added. It is cached, so
+that the steps of the Containerfile take only seconds.
 """
 
 import hashlib
@@ -21,27 +21,24 @@ import pytest
 
 from scripts.environment import ROOT
 from tests.clients import packages
-from tests.containers.engine import BASE_VARIABLES, copy, instructions, output, pinned_wheels
-from tests.containers.podman import debian
+from tests.containers import base_image
+from tests.containers.engine import BASE_VARIABLES, copy, instructions, output
 
-PYTHON = "python=3.14"
 PATH = BASE_VARIABLES["PATH"]
 SEPARATE = ("unshare", "--net", "--mount", "--propagation=private")
 OFFLINE = ("env", "-i", f"PATH={PATH}", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels")
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-def base() -> Path:
-    """Returns a folder with the base image, both unpacked in `root` and packed in `layer.tar`."""
-    wheels = pinned_wheels(str(packages.conda(PYTHON, "pip", name="image-python") / "python"))
-    wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    folder = packages.CACHE / f"base-image-with-{wheels.name}"
-    create = ["micromamba", "create", "--yes", "--quiet", "--channel=conda-forge", "--always-copy"]
+def base(source: Path = ROOT) -> Path:
+    """Returns a folder with a checkout's base image, both unpacked in `root` and packed in `layer.tar`."""
+    files, wheels = base_image.archive(source), base_image.wheels(source)
+    wanted = tomllib.loads((source / "pyproject.toml").read_text())["project"]["dependencies"]
+    folder = packages.CACHE / f"{files.parent.name}-with-{wheels.name}"
     inside = [*SEPARATE, "chroot", "root", *OFFLINE]
     packages.install(
         ["mkdir", "root"],
-        ["tar", "-xf", str(debian()), "-C", "root", "--exclude=./usr/local"],
-        [*create, f"--prefix={folder}/root/usr/local", "--relocate-prefix=/usr/local", PYTHON],
+        ["tar", "-xf", str(files), "-C", "root"],
         ["cp", "-r", str(wheels), "root/wheels"],
         [*inside, "python3", "-m", "compileall", "-q", "/usr/local/lib"],
         [*inside, "python3", "-m", "venv", "/opt/coordinator"],
@@ -55,7 +52,7 @@ def base() -> Path:
 
 def build(source: Path, name: str, archive: Path) -> None:
     """Builds the image from a checkout's Containerfile. All stages write to one layer on top of the base image."""
-    below = base()
+    below = base(source)
     settings: dict[str, Any] = {}
     variables = {"PATH": PATH}
     with tempfile.TemporaryDirectory(dir=archive.parent) as temporary:
@@ -89,7 +86,9 @@ def build(source: Path, name: str, archive: Path) -> None:
         settings["Env"] = [f"{variable}={value}" for variable, value in variables.items()]
         with tarfile.open(folder / "layer.tar", "w") as layer:
             layer.add(folder / "layer", ".", filter=partial(_if_changed, below / "root"))
-        _pack([below / "layer.tar", folder / "layer.tar"], settings, name, archive)
+        # containerd has this checkout's base image from `build_pause`, but not that of another release.
+        known = int(below == base())
+        _pack([below / "layer.tar", folder / "layer.tar"], settings, name, archive, known)
 
 
 def fingerprint(source: Path) -> str:
@@ -115,8 +114,10 @@ def _if_changed(below: Path, entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return None if entry.name == "./source" else entry
 
 
-def _pack(layers: list[Path], settings: dict[str, Any], name: str, archive: Path) -> None:
-    """Writes an OCI archive. It contains only the last layer, so containerd must have the others already."""
+def _pack(
+    layers: list[Path], settings: dict[str, Any], name: str, archive: Path, known: int = 0
+) -> None:
+    """Writes an OCI archive. It leaves out the first `known` layers, which containerd must have already."""
 
     def describe(kind: str, digest: str, size: int) -> dict[str, Any]:
         media_type = f"application/vnd.oci.image.{kind}"
@@ -136,7 +137,8 @@ def _pack(layers: list[Path], settings: dict[str, Any], name: str, archive: Path
             with layer.open("rb") as opened:
                 digest = hashlib.file_digest(opened, "sha256").hexdigest()
             parts.append(describe("layer.v1.tar", digest, layer.stat().st_size))
-        packed.add(layer, f"blobs/sha256/{digest}")
+            if len(parts) > known:
+                packed.add(layer, f"blobs/sha256/{digest}")
         config = {
             "architecture": ARCHITECTURES[platform.machine()],
             "os": "linux",
