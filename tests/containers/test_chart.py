@@ -1,7 +1,7 @@
 """Tests what the Helm chart renders, and which values it refuses."""
 
+import ast
 import re
-from pathlib import Path
 
 import pytest
 import yaml
@@ -12,6 +12,7 @@ from scripts import manifests
 from scripts.environment import ROOT
 from tests.clients.packages import need
 from tests.containers.chart import EVERYTHING, ON, PLACEMENT, by_name, helm, pod, render
+from tests.faults import releases
 
 pytestmark = pytest.mark.ci
 
@@ -37,15 +38,19 @@ def test_the_generated_files_are_current():
     assert not outdated, "Run `make manifests`."
 
 
-def test_the_manifests_can_be_applied_over_those_of_0_5_0():
-    old = by_name(Path(__file__).with_name("kubernetes-0.5.0.yaml").read_text())
+def test_the_programs_can_be_parsed_in_the_image_of_the_last_release():
+    """A user who sets `image.tag` runs this chart's programs there, on Python 3.14."""
+    for program in ROOT.glob("deploy/helm/coordinator/files/*.py"):
+        ast.parse(program.read_text(), program.name, feature_version=(3, 14))
+
+
+def test_the_manifests_can_be_applied_over_those_of_the_last_release():
+    released = releases.read(releases.V0_8_0, "deploy/kubernetes.yaml")
+    old = by_name(released or pytest.skip("there is no history"))
     new = by_name((ROOT / "deploy/kubernetes.yaml").read_text())
     assert old.keys() == new.keys()
     assert not any("namespace" in each["metadata"] for each in new.values())
     assert old["ConfigMap/coordinator"] == new["ConfigMap/coordinator"]
-    # Kubernetes adds these two fields to a claim template that lacks them.
-    for claim in old[NODES]["spec"]["volumeClaimTemplates"]:
-        claim |= {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
     mutable = dict.fromkeys(("template", "minReadySeconds", "updateStrategy"))
     assert old[NODES]["spec"] | mutable == new[NODES]["spec"] | mutable
     assert pod(old)["volumes"] == pod(new)["volumes"]

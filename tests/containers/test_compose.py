@@ -12,6 +12,7 @@ from tests.cluster.harness import wait_until
 from tests.cluster.machines import network
 from tests.containers.engine import WAIT_S, Container, Mount, output, run, write_hosts
 from tests.containers.podman import compose_program
+from tests.faults import releases
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 
@@ -124,7 +125,9 @@ def test_a_cluster_starts_secure_and_keeps_its_data(services, image, tmp_path):
 
 
 def test_the_volumes_of_an_earlier_file_keep_working_and_back(services, image, tmp_path):
-    earlier = services_of("tests/containers/compose-0.3.0.yaml")
+    released = releases.read(releases.V0_8_0, "deploy/compose.yaml")
+    (file := tmp_path / "compose.yaml").write_text(released or pytest.skip("there is no history"))
+    earlier = services_of(file)
     with network(len(services)) as machines, ExitStack() as stack:
         authorities = set()
         for number, each in enumerate((earlier, services, earlier)):

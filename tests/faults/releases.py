@@ -24,6 +24,14 @@ def unpack(commit: str, folder: Path) -> Path | None:
     return folder
 
 
+def read(commit: str, path: str) -> str | None:
+    """Returns a file of a commit, or None if the history is not available."""
+    shown = subprocess.run(
+        ["git", "show", f"{commit}:{path}"], cwd=TOP, capture_output=True, text=True, check=False
+    )
+    return None if shown.returncode else shown.stdout
+
+
 def environment(source: Path) -> dict[str, str]:
     """Returns the environment variables with which Python imports server and client from `source`."""
     return {"PYTHONPATH": os.pathsep.join((str(source), str(source / "client")))}

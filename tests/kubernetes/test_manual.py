@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -60,13 +61,13 @@ RESTRICT = """
 kubectl create namespace coordinator
 kubectl label namespace coordinator pod-security.kubernetes.io/{enforce,warn}=restricted
 """
-BEFORE_THE_CHART = "43735105"
-"""A commit of 0.5.0, whose manifests were not yet generated from the chart."""
 CERTIFICATES = "get secrets coordinator-admin coordinator-certificates -o jsonpath={..data}"
 JOB_LOG = f"logs {NODES}-prepare"
 PODS = [f"coordinator-{n}" for n in range(3)]
 FALSE_WARNING = ".*does not listen at its stored address.*"
 AT_ONCE = 6
+LOADING = threading.Lock()
+"""Several scenarios need the image of the last release, and only the first one builds it."""
 
 
 def with_values(block, *values):
@@ -282,7 +283,8 @@ def check_out(admin, commit):
     old, image = admin.folder / "old", f"registry.example/coordinator:at-{commit}"
     output(["git", "archive", "--prefix=old/", f"--output={old}.tar", commit], cwd=ROOT)
     admin.run("tar -xf old.tar")
-    admin.kubernetes.load_image(old, image)
+    with LOADING:
+        admin.kubernetes.load_image(old, image)
     return old, image
 
 
@@ -407,14 +409,13 @@ def ingress_and_optional_certificates(admin):
     check_security(admin)
 
 
-def manifests_of_0_5_0(admin):
-    old, image = check_out(admin, BEFORE_THE_CHART)
+def manifests_of_0_8_0(admin):
+    old, image = check_out(admin, V0_8_0)
     admin.use_manifests((old / "deploy/kubernetes.yaml").read_text(), image)
-    admin.run(read_blocks(old / "docs/operate/containers.md")[0].text)
+    admin.run(INSTALL_PLAIN)
     admin.wait(CONNECT)
     admin.use_manifests((ROOT / "deploy/kubernetes.yaml").read_text())
-    # The old pods stop before the Service has dropped them.
-    with admin.writing("https"):
+    with admin.writing():
         with admin.rolling():
             admin.run(UPGRADE_PLAIN)
         assert image not in admin.kubectl("get pods -o jsonpath={..spec..image}")
@@ -513,7 +514,7 @@ SCENARIOS = (
     update_while_a_pod_is_down,
     restore_and_recovery,
     installation_and_upgrade,
-    manifests_of_0_5_0,
+    manifests_of_0_8_0,
     renewal_and_replacement,
     plain_manifests,
     application,
