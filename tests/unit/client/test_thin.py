@@ -43,6 +43,7 @@ FOR_SERVICES = FOR_KEYS | {
     "_async.services.": "check_reporter check_results discovery instance_writer registration",
     "_async.views.": "live_view",
     "_services.": "absence ejection instances own_state service_settings service_table",
+    "coordinator_common.": FOR_KEYS["coordinator_common."] + " purposes",
     "coordinator_common.services.": "reregistration service_reader service_rules",
 }
 """The same for a program that also registers and discovers."""

@@ -28,6 +28,7 @@ from coordinator_client._services.instances import (
 from coordinator_client._services.own_state import OwnState
 from coordinator_client.pb import kv_pb2
 from coordinator_common import validation
+from coordinator_common.purposes import WRITE, Keys, missing_right
 from coordinator_common.services import reregistration, service_reader
 from coordinator_common.services.service_rules import definition_fault
 
@@ -322,5 +323,10 @@ def _unchanged(key: str, found: KeyValue | None) -> Compare:
 
 def _naming_register(denied: errors.PermissionDenied) -> errors.PermissionDenied:
     """Returns the error with the grant that a registration needs. The node sees only that a read is not allowed."""
-    message = denied.message.replace(" ROLE --discover ", " ROLE --register ")
-    return errors.PermissionDenied(message, denied.reason, denied.details)
+    match denied.details:
+        case {"right": right, "key": key}:
+            why = missing_right(right, WRITE, Keys(key.encode(), False))
+            return errors.PermissionDenied(
+                f"permission denied: {why}", denied.reason, denied.details
+            )
+    return denied

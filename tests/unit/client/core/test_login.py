@@ -41,6 +41,26 @@ async def ann(guarded: Stage, root: aio.Client) -> AsyncIterator[aio.Client]:
         yield client
 
 
+async def test_a_denied_registration_names_the_grant_that_it_needs(ann: aio.Client) -> None:
+    with pytest.raises(PermissionDenied) as denied:
+        await ann.register("web", "127.0.0.1", 80, id="i-1").open()
+    right = "read the key '/services/web/instances/i-1'"
+    assert denied.value.message == (
+        f"permission denied: this needs the right to {right}; `coordctl role grant ROLE --register web` gives it"
+    )
+
+
+async def test_a_denied_registration_keeps_a_message_without_details(
+    ann: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def deny(_: aio.Txn) -> None:
+        raise PermissionDenied("not for you", "PERMISSION_DENIED")
+
+    monkeypatch.setattr(aio.Txn, "commit", deny)
+    with pytest.raises(PermissionDenied, match=r"^not for you$"):
+        await ann.register("web", "127.0.0.1", 80).open()
+
+
 async def test_a_user_may_do_what_its_roles_allow(ann: aio.Client) -> None:
     await ann.put("/a/1", "x")
     assert (await ann.get("/a/1")).text == "x"
