@@ -1,22 +1,8 @@
-"""Replaces a role's permissions, a user's roles or a token, without exposing a half-finished change.
+"""Describes the replacement of a role's permissions or a user's roles as single changes, for the audit log."""
 
-Normally a replacement is a single command in the log. While the cluster's data format is older than
-REPLACEMENTS_VERSION, it takes several commands: first all that grant rights, then all that revoke rights. So a right
-that exists both before and after the replacement is never missing in between. A right that exists neither before nor
-after it is never granted in between.
-"""
-
-import asyncio
-
-from coordinator.access.account_changes import change_accounts
-from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
 from coordinator.state import commands as c
-from coordinator.state.accounts import NO_TOKEN, ROOT, Accounts
-from coordinator.state.model import REPLACEMENTS_VERSION, Access, Permission
-from coordinator.state.results import Code, Failure
-
-_TAKEN_ALREADY = (Code.PERMISSION_NOT_GRANTED, Code.ROLE_NOT_GRANTED)
+from coordinator.state.accounts import ROOT, Accounts
+from coordinator.state.model import Access, Permission
 
 
 def steps_of(
@@ -44,41 +30,3 @@ def steps_of(
         if both != each.access:
             taking.append(c.GrantPermission(name, each))
     return giving, [*taking, *(c.RevokePermission(name, *keys) for keys in old)]
-
-
-async def make(node: Node, change: c.Replacement) -> None:
-    """Applies a replacement, as one command if the cluster's data format supports that. Raises RequestError."""
-    if node.state.version >= REPLACEMENTS_VERSION:
-        await change_accounts(node, change, node.timing.deadline())
-    elif isinstance(change, c.ReplaceToken):
-        await asyncio.shield(_add_again(node, change))
-    else:
-        giving, taking = steps_of(node.state.accounts, change)
-        steps: list[c.ClientCommand] = [*map(c.ChangeAccounts, giving + taking)]
-        if (note := c.note_of(change)) is not None:
-            steps.insert(len(giving), c.Write(note))
-        for step in steps:
-            result = (await node.propose(step, node.timing.deadline())).result
-            if isinstance(result, Failure) and result.code not in _TAKEN_ALREADY:
-                raise error_of(result)
-
-
-async def _add_again(node: Node, change: c.ReplaceToken) -> None:
-    """Replaces a token by deleting it and adding it again.
-
-    Both commands are proposed in one iteration of the event loop, so they share a log entry unless that entry is full.
-    """
-    steps = c.DeleteToken(change.token.id), c.AddToken(change.user, change.token)
-    await node.read(local=False, min_revision=0, deadline=node.timing.deadline())
-    if node.state.accounts.token(change.token.id) is None:
-        raise error_of(NO_TOKEN)
-    proposals = (change_accounts(node, each, node.timing.deadline()) for each in steps)
-    deleted, added = await asyncio.gather(*proposals, return_exceptions=True)
-    if getattr(deleted, "reason", "") == Code.TOKEN_NOT_FOUND.name and isinstance(added, int):
-        # The deletion found no token, so somebody revoked it after the read above. `AddToken` has undone that
-        # revocation, so delete the token again. Before REPLACEMENTS_VERSION, no command can replace a token only if it
-        # still exists.
-        await change_accounts(node, steps[0], node.timing.deadline())
-    for result in deleted, added:
-        if isinstance(result, BaseException):
-            raise result

@@ -2,7 +2,6 @@
 
 import enum
 from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -61,7 +60,7 @@ _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key 
 _LOCK_IN_USE = "it stays, as it is the znode of a lock that is in use"
 _IN_SESSION = "the existing key belongs to a session, or has a TTL: delete it first"
 _OLD_VERSION = (
-    "ACLs, kinds of znodes and sequence counters can be written when the upgrade is finalized: "
+    "the details of znodes and sequence counters can be written when the upgrade is finalized: "
     "see `coordctl status`"
 )
 
@@ -153,20 +152,10 @@ class Plan:
         self._next_key = b""
         """The key of the change that is being planned. For a folder, it is the key of the next non-folder change."""
         self._acl_bytes = 0
-        self._new_children: defaultdict[bytes, set[bytes]] = defaultdict(set)
-        """The znodes that the plan creates, by their parent's key. Each advances its parent's sequence counter.
-
-        This is only filled while the cluster's state version is too old to write counters directly.
-        """
 
     async def add(self, changes: Sequence[Change]) -> None:
         """Plans changes, which must be sorted by `Item.place`. Raises RequestError for missing rights."""
         slicer = TimeSlicer(self._user.user)
-        for change in changes if self._store.state.version < RESTORING_VERSION else ():
-            if slicer.due:
-                await slicer.pause()
-            if not change.delete and not change.item.is_folder:
-                self._note_new_znodes(change.item.key)
         keys = (change.item.key for change in changes if not change.item.is_folder)
         for change in changes:
             if slicer.due:
@@ -554,24 +543,13 @@ class Plan:
         if counts_on and self._user.rights.missing(DeleteRange(with_prefix(key + b"/"))):
             raise Refused("its sequence counter needs the right to write its children")
         kept = acl is None and ttl_ms == had[0] and not counts_on
-        if self._store.state.version < RESTORING_VERSION and kept:
-            return None, True
         self._require_version(RESTORING_VERSION)
         numbers = wanted.version, wanted.aversion, wanted.ctime, wanted.mtime
         saved = SavedZnode(key, acl, wanted.sequence, wanted.null, ttl_ms, *numbers)
         return saved, kept and wanted.null == had[1]
 
-    def _note_new_znodes(self, key: bytes) -> None:
-        while (path := self._store.path_of(key)) and self._store.state.znodes.entry(path) is None:
-            parent = key.rpartition(b"/")[0]
-            if key in self._new_children[parent]:
-                return
-            self._new_children[parent].add(key)
-            key = parent
-
     def _sequence_of(self, key: bytes) -> int:
-        present = self._store.state.znodes.next_sequence(key[len(self._store.znode_prefix) :])
-        return present + len(self._new_children.get(key, ()))
+        return self._store.state.znodes.next_sequence(key[len(self._store.znode_prefix) :])
 
     def _new_acl(
         self, change: Change, details: ZnodeDetails, entry: ZnodeWithData | None
@@ -663,11 +641,11 @@ class Plan:
         )
         if changes:
             self._user.require(DeleteRange(with_prefix(key)))
-            self._require_version(RESTORING_VERSION)
             if key[-1:] not in b"/":
                 raise Refused("a sequence counter needs a name that ends with a slash")
-            self._folders_change = True
-        if changes or (sequence and writable and state.version >= RESTORING_VERSION):
+        if changes or (sequence and writable):
+            self._require_version(RESTORING_VERSION)
+            self._folders_change |= bool(changes)
             self._folders.append(SavedFolder(key, details.sequence, sequence, acl))
             self._acl_bytes += acls.size_of(acl or ())
         return Outcome.CHANGED if changes else Outcome.SAME

@@ -5,9 +5,11 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 
+from coordinator.state.model import VERSION
 from scripts.environment import ROOT
 from tests.old_data.node import HERE, running, unpack
 from tests.old_data.questions import ONLY_OF_FOLDER, answers, imported
@@ -40,6 +42,13 @@ def check_folder(recording: Path, scratch: Path) -> None:
             assert imported(node, recording / "export.jsonl") == expected["imported"]
 
 
+def restore(recording: Path, scratch: Path) -> Path:
+    command = (sys.executable, "-m", "coordinator", "restore", recording / "backup.snapshot")
+    place = ("--data-dir", scratch / "n1", "--name", "n1", "--peer-address", NOWHERE)
+    subprocess.run([*command, *place], check=True)
+    return scratch / "n1"
+
+
 def check_backup(recording: Path, scratch: Path) -> None:
     expected = json.loads((recording / "expected.json").read_bytes())
     wanted = {
@@ -47,10 +56,7 @@ def check_backup(recording: Path, scratch: Path) -> None:
     }
     # The backups of the first two releases were not taken from exactly the recorded folder.
     wanted |= expected.get("answers_of_backup", {})
-    restore = (sys.executable, "-m", "coordinator", "restore", recording / "backup.snapshot")
-    place = ("--data-dir", scratch / "n1", "--name", "n1", "--peer-address", NOWHERE)
-    subprocess.run([*restore, *place], check=True)
-    with running(scratch / "n1", expected["time_s"], expected["login"]) as node:
+    with running(restore(recording, scratch), expected["time_s"], expected["login"]) as node:
         found = answers(node, wanted)
         assert not list(differences(wanted, found))
         assert found["keys"] == wanted["keys"]
@@ -66,6 +72,25 @@ def test_a_data_folder_opens_and_its_export_is_imported(recording, tmp_path):
 @each_release
 def test_a_backup_is_restored(recording, tmp_path):
     check_backup(recording, tmp_path)
+
+
+@pytest.mark.ci
+def test_policies_of_an_old_format_can_be_changed_once_it_is_finalized(tmp_path, monkeypatch):
+    recording = HERE / "0.3.0"
+    time_s = json.loads((recording / "expected.json").read_bytes())["time_s"]
+    monkeypatch.setenv("COORDINATOR_HOLD_FORMAT", "true")
+    with running(restore(recording, tmp_path), time_s) as node:
+        before = node.consul("GET", "acl/policy/name/reader")
+        path = f"acl/policy/{before['ID']}"
+        edited = {"Name": "reader", "Rules": 'key_prefix "" { policy = "read" }'}
+        with pytest.raises(HTTPError) as refusal:
+            node.consul("PUT", path, edited)
+        with refusal.value as reply:
+            assert b"upgrade is finalized" in reply.read()
+        assert node.consul("GET", path) == before
+        assert node.coordctl("upgrade finalize") == f"the cluster uses format {VERSION}\n"
+        node.consul("PUT", path, edited)
+        assert node.consul("GET", path)["Rules"] == edited["Rules"]
 
 
 @pytest.mark.ci

@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
-from coordinator.access import api_tokens, replacements
+from coordinator.access import api_tokens
 from coordinator.access.account_changes import check_name
 from coordinator.access.changes import describe_member_change
 from coordinator.consensus.interface import Move, Promote
 from coordinator.errors import RequestError, Status
 from coordinator.state import commands as c
-from coordinator.state.model import Access, Permission
+from coordinator.state.model import Access
 from tests.support.waiting import idle, soon, until
 
 
@@ -133,42 +133,6 @@ async def test_unusable_names_and_tokens_are_refused(gated):
     with pytest.raises(RequestError, match="differ from the secret"):
         await api_tokens.create(root, "ann", "", soon(), secret=secret, id=secret)
     assert not gated.node.state.accounts.user("ann").tokens
-
-
-@pytest.fixture
-def old_format(gated, monkeypatch):
-    """Returns root's node in a cluster whose format can't replace rights in one command."""
-    monkeypatch.setattr(replacements, "REPLACEMENTS_VERSION", 1_000)
-    return gated.access.node_of("root")
-
-
-async def test_an_old_format_replaces_rights_in_steps(gated, old_format):
-    wanted = (Permission(b"/a/", b"/a0", Access.READ), Permission(b"/c/", b"/c0", Access.WRITE))
-    await replacements.make(old_format, c.SetPermissions("ann", wanted, note=(b"/note", b"text")))
-    assert gated.node.state.accounts.role("ann").permissions == wanted
-    assert gated.node.state.get(b"/note").value == b"text"
-    with pytest.raises(RequestError, match="role does not exist"):
-        await replacements.make(old_format, c.SetRoles("ann", ("missing",)))
-    assert gated.node.state.accounts.user("ann").roles == ("ann",)
-
-
-async def test_an_old_format_does_not_revive_a_revoked_token(gated, old_format, monkeypatch):
-    token, _ = await api_tokens.create(old_format, "ann", "", soon())
-    await replacements.make(old_format, c.ReplaceToken("bob", token))
-    assert gated.node.state.accounts.user("bob").tokens == (token,)
-    change_accounts, revoked = replacements.change_accounts, []
-
-    async def revoke_first(*arguments):
-        if not revoked:
-            revoked.append(asyncio.create_task(api_tokens.revoke(old_format, token.id, soon())))
-        await revoked[0]
-        return await change_accounts(*arguments)
-
-    monkeypatch.setattr(replacements, "change_accounts", revoke_first)
-    for moment in ("during the replacement", "before the replacement"):
-        with pytest.raises(RequestError, match="token does not exist"):
-            await replacements.make(old_format, c.ReplaceToken("ann", token))
-        assert gated.node.state.accounts.token(token.id) is None, moment
 
 
 async def test_a_password_above_the_limit_is_refused(gated):

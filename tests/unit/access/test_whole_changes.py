@@ -31,8 +31,6 @@ from tests.unit.gateways.redis.conftest import Talk
 from tests.zookeeper import messages
 
 SEED = int(os.environ.get("SEED") or random.randrange(1 << 32))
-HELD = 4
-"""The last state version in which a replacement takes several steps."""
 NAMES = ("it-a", "it-b", "it-kept", "it-x", "it-y")
 """The names of services, and of keys in FOLDER. Every policy lets its tokens read `it-kept`."""
 FOLDER = "zk/"
@@ -137,10 +135,6 @@ class Operator:
         }
 
 
-def is_right(seen, before, after, version):
-    return before & after <= seen <= before | after if version == HELD else seen in (before, after)
-
-
 async def listed(teams, secret, path, index=0, port=0):
     """Returns the names in a list, and its index."""
     port = port or (teams.consul_port if path.startswith("/v1/") else teams.hosted.port)
@@ -238,7 +232,6 @@ async def receive(read, mark):
             assert message, "the stream has ended"
 
 
-@pytest.mark.parametrize("version", [HELD, VERSION])
 @pytest.mark.parametrize(
     "count",
     [
@@ -246,9 +239,9 @@ async def receive(read, mark):
         pytest.param(60, marks=[pytest.mark.full, pytest.mark.timeout(900)]),
     ],
 )
-async def test_each_answer_is_right_before_or_after_a_change(version, count, tmp_path):
+async def test_each_answer_is_right_before_or_after_a_change(count, tmp_path):
     async with (
-        sharing(version, "Redis clients", "xDS", "DNS") as teams,
+        sharing(VERSION, "Redis clients", "xDS", "DNS") as teams,
         contextlib.AsyncExitStack() as lasting,
     ):
         operator = await Operator(teams, SEED).begin()
@@ -287,16 +280,15 @@ async def test_each_answer_is_right_before_or_after_a_change(version, count, tmp
             after = await answers()
             for question, names in seen:
                 ends = before[question][0], after[question][0]
-                assert "it-kept" in names and is_right(names, *ends, version), (question, change)
+                assert "it-kept" in names and names in ends, (question, change)
 
 
-@pytest.mark.parametrize("version", [HELD, VERSION])
 @pytest.mark.parametrize(
     "count", [pytest.param(12, marks=pytest.mark.ci), pytest.param(80, marks=pytest.mark.full)]
 )
-async def test_a_node_dies_after_each_entry_of_a_change(version, count, monkeypatch):
+async def test_a_node_dies_after_each_entry_of_a_change(count, monkeypatch):
     """Each attempt logs only one change of the accounts, and the next attempt starts from the resulting state."""
-    async with sharing(version) as teams:
+    async with sharing(VERSION) as teams:
         operator = await Operator(teams, SEED).begin()
         accounts, offer = teams.node.state.accounts, UserNode.offer
 
@@ -315,7 +307,7 @@ async def test_a_node_dies_after_each_entry_of_a_change(version, count, monkeypa
                 states.append(operator.allowed())
                 assert len(states) < 100
             assert status == 200 or (status, states[1:]) == (501, states[:1])
-            assert all(is_right(each, states[0], states[-1], version) for each in states), body
+            assert all(each in (states[0], states[-1]) for each in states), body
             if status == 200:
                 stored = (await teams.do("root", "GET", path)).json
                 assert all(stored.get(name) == body.get(name) for name in ("Description", "Rules"))

@@ -302,28 +302,6 @@ async def test_before_the_upgrade_is_finalized_details_are_carried_or_refused():
             await old.do(c.Write(txn, author=SYSTEM))
 
 
-@pytest.mark.parametrize("way", ["copy", "import"])
-async def test_before_the_upgrade_is_finalized_counters_are_kept_by_new_children(way):
-    async def copy(target, status=200):
-        if way == "copy":
-            return await old.http("/copy", {"from": "/zk/a/", "to": target}, status=status)
-        exported = await old.http("/export?prefix=/zk/a/")
-        return await old.http(
-            "/import", exported.replace(b"/zk/a/", target.encode()), status=status
-        )
-
-    async with serving(version=3) as old:
-        paths = b"/a", b"/a/x", b"/a/x/1", b"/a/x/2", b"/a/y"
-        await old.znodes(*[c.CreateZnode(path, b"", OPEN) for path in paths])
-        await old.put("/zk/a/no/key/above")
-        await copy("/zk/b/")
-        for path in b"", b"/x", b"/no", b"/no/key":
-            counters = {old.state.znodes.next_sequence(top + path) for top in (b"/a", b"/b")}
-            assert len(counters) == 1 and 0 not in counters
-        await old.delete("/zk/a/x/2")
-        assert b"finalized" in await copy("/zk/c/", 412)
-
-
 @pytest.mark.parametrize("way", ["cp", "http copy", "export", "http export", "backup", "undo"])
 async def test_a_key_that_outlives_its_lock_is_copied_without_it(here, way, tmp_path):
     await lock_for_consul(here)

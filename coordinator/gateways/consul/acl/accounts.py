@@ -14,7 +14,6 @@ from itertools import takewhile
 
 import msgspec
 
-from coordinator.access import replacements
 from coordinator.access.account_changes import change_accounts
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
@@ -252,7 +251,7 @@ async def give_policies(
             for role in identities:
                 await _provide(node, role)
             if user is None or user.roles != wanted or note:
-                await replacements.make(node, SetRoles(name, wanted, user is None, note))
+                await change(node, SetRoles(name, wanted, user is None, note))
             if gained := identities.difference(user.roles if user else ()):
                 await wait_for_sweep(node)
                 # Check the roles again. Another request may have recreated a role that the sweep deleted, and not yet

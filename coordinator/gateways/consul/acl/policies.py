@@ -5,7 +5,6 @@ from collections.abc import Sequence
 import msgspec
 from aiohttp import web
 
-from coordinator.access import replacements
 from coordinator.access.api_tokens import DESCRIPTION_SIZE_BYTES_MAX
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.acl import accounts as mapped
@@ -89,9 +88,7 @@ class Policies:
         await _require_additive_for_all(call, name, new)
         note = _note(name, Texts(wanted.description, wanted.rules))
         with mapped.in_steps():
-            await replacements.make(
-                call.node, SetPermissions(name, tuple(new), not call.name, note)
-            )
+            await mapped.change(call.node, SetPermissions(name, tuple(new), not call.name, note))
         return reply(_policy(call, name) | {"Rules": wanted.rules})
 
     async def get(self, call: Call) -> web.Response:

@@ -7,9 +7,8 @@ seal is ignored, even if it is an earlier version that was once valid.
 
 import hashlib
 
-from coordinator.access import replacements
 from coordinator.access.user_node import UserNode
-from coordinator.gateways.consul.acl.accounts import change_if_needed, delete_texts
+from coordinator.gateways.consul.acl.accounts import change, change_if_needed, delete_texts
 from coordinator.serving.account_texts import TEXTS
 from coordinator.state.commands import (
     DeleteRole,
@@ -34,7 +33,7 @@ def read(node: UserNode, account: str) -> bytes | None:
 async def write(node: UserNode, account: str, content: bytes) -> None:
     """Creates or replaces a document. The old or the new version is valid at all times. Raises RequestError."""
     new, note = node.state.accounts.role(account) is None, (TEXTS + account.encode(), content)
-    await replacements.make(node, SetPermissions(account, (_seal(account, content),), new, note))
+    await change(node, SetPermissions(account, (_seal(account, content),), new, note))
 
 
 async def delete(node: UserNode, account: str) -> None:

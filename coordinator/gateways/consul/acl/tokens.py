@@ -15,7 +15,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.access import api_tokens, replacements
+from coordinator.access import api_tokens
 from coordinator.access.tokens import api_token_with, has_expired, hash_of_secret
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
@@ -261,13 +261,13 @@ async def update(call: Call) -> web.Response:
         # Change the description before the rights. A caller who reduces the rights of its own token might not be
         # allowed to change the description afterwards.
         if stays and changed != token:
-            await replacements.make(call.node, ReplaceToken(user, changed))
+            await mapped.change(call.node, ReplaceToken(user, changed))
         if user == TOKEN + token.id:
             await mapped.give_policies(call.node, user, policies)
         if is_anonymous and accounts.token(token.id) is None:
             await mapped.change(call.node, AddToken(user, changed))
         elif not stays:
-            await replacements.make(call.node, ReplaceToken(user, changed))
+            await mapped.change(call.node, ReplaceToken(user, changed))
         if had_own and user != before:
             await mapped.change_if_needed(call.node, DeleteUser(before))
     return reply(document_of(call, (user, changed)))

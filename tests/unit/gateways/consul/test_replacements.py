@@ -5,7 +5,6 @@
 
 import pytest
 
-from coordinator.access import replacements
 from coordinator.access.user_node import UserNode
 from coordinator.audit.log import AuditLog
 from coordinator.errors import OutcomeUnknown, RequestError
@@ -113,32 +112,10 @@ async def test_a_refused_replacement_changes_nothing(consul):
         assert state.accounts.revision == revision and state.get(b"/note") is None
 
 
-async def test_during_an_upgrade(monkeypatch):
+async def test_during_an_upgrade_a_replacement_waits_until_it_is_finalized():
     async with Bus("a", version=REPLACEMENTS_VERSION - 1, holding="a") as bus:
         node, adding = UserNode(bus.nodes[0], SYSTEM), c.SetRoles("ann", (), new=True)
-        with pytest.raises(RequestError, match="upgrade is finalized"):
+        with pytest.raises(RequestError, match="upgrade is finalized") as refusal:
             await node.propose(c.ChangeAccounts(adding), soon())
-        await replacements.make(node, adding)
-        revision = node.state.accounts.revision
-        with pytest.raises(RequestError, match="token does not exist"):
-            await replacements.make(node, c.ReplaceToken("ann", TOKEN))
-        assert node.state.accounts.revision == revision, "a revoked token does not return at all"
-
-        async def revoke_next(*_, **__):
-            node.offer(c.ChangeAccounts(c.DeleteToken(TOKEN.id)), soon())
-
-        await node.propose(c.ChangeAccounts(c.AddToken("ann", TOKEN)), soon())
-        monkeypatch.setattr(UserNode, "read", revoke_next)
-        with pytest.raises(RequestError, match="token does not exist"):
-            await replacements.make(node, c.ReplaceToken("ann", TOKEN))
-        assert node.state.accounts.user("ann").tokens == (), "a revoked token stays revoked"
-
-
-async def test_roles_are_replaced_during_an_upgrade():
-    async with Bus("a", version=REPLACEMENTS_VERSION - 1, holding="a") as bus:
-        node = UserNode(bus.nodes[0], SYSTEM)
-        for role in "abc":
-            await node.propose(c.ChangeAccounts(c.AddRole(role)), soon())
-        for change in c.SetRoles("ann", ("a", "b"), new=True), c.SetRoles("ann", ("b", "c")):
-            await replacements.make(node, change)
-            assert node.state.accounts.user("ann").roles == change.roles
+        assert refusal.value.reason == "OLD_VERSION"
+        assert node.state.accounts.user("ann") is None

@@ -10,7 +10,7 @@ from coordinator.gateways.consul.acl.accounts import TOKEN, change, give_policie
 from coordinator.gateways.consul.acl.sweeping import sweep
 from coordinator.gateways.consul.acl.templates import SERVICE, Identity
 from coordinator.state.commands import AddUser, DeleteUser
-from coordinator.state.model import REPLACEMENTS_VERSION, SYSTEM, VERSION
+from coordinator.state.model import SYSTEM
 from tests.support.bus import Bus
 
 WEB = Identity(SERVICE, "web")
@@ -23,11 +23,10 @@ async def after(turns, work):
     await work
 
 
-@pytest.mark.parametrize("version", [REPLACEMENTS_VERSION - 1, VERSION])
 @pytest.mark.parametrize("member", [0, 1], ids=["leader", "follower"])
 @pytest.mark.parametrize("unused_account", ["role", "user"])
-async def test_a_token_is_whole_whenever_the_sweep_runs(version, member, unused_account):
-    async with Bus("ab", version=version, holding="ab") as bus:
+async def test_a_token_is_whole_whenever_the_sweep_runs(member, unused_account):
+    async with Bus("ab") as bus:
         leader, node = (UserNode(bus.nodes[n], SYSTEM) for n in (0, member))
         user, accounts = TOKEN + ID, node.state.accounts
         await give_policies(node, user, [WEB.role])
