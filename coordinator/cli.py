@@ -5,13 +5,12 @@ import importlib
 import os
 import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
 
-from coordinator import signals
 from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NotYet
 from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
@@ -87,12 +86,6 @@ class Program(GroupByTask, GroupWithHints):
     """The command group. It prints errors as one line, and exits with the matching code."""
 
     tasks = TASKS
-
-    def __call__(self, args: Sequence[str] | None = None, *more: Any, **options: Any) -> Any:
-        # The launcher of an older editable installation calls this object directly instead of `__main__.main`, so the
-        # signal handlers are installed here too.
-        signals.prepare(sys.argv[1:] if args is None else args)
-        return super().__call__(args, *more, **options)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *COMMANDS])

@@ -88,12 +88,11 @@ def logout() -> None:
             as_holder.user, as_holder.token, as_holder.token_file = None, token, None
             with as_holder.connect() as client:
                 client.log_out(token)
-    except errors.CoordinatorError as error:
+    except errors.CoordinatorError:
         warn(
             "the token is deleted here, but a copy may work until it expires or the password changes"
         )
-        if getattr(error, "reason", "") != "OLD_VERSION":
-            raise
+        raise
     report("logged out" if found else "you were not logged in", logged_out=bool(found))
 
 

@@ -17,7 +17,7 @@ from coordinator_common.certificates import revoked
 from coordinator_common.certificates.chains import Authorities
 from coordinator_common.certificates.revoked import Identity, is_among
 from coordinator_common.certificates.x509 import parse_pem
-from coordinator_common.diagnosis.authorities import TRUSTING, files_of, reports_trust
+from coordinator_common.diagnosis.authorities import TRUSTING, files_of
 from coordinator_common.diagnosis.facts import ExaminedMember, Vitals
 
 FILE_SIZE_BYTES_MAX = 1024 * 1024
@@ -207,17 +207,13 @@ def _await_members(client: Client, revision: int, cut_off: Collection[str]) -> d
     """
     deadline = time.monotonic() + options().timeout_s
     while True:
-        late, old = {}, {}
+        late = {}
         for member in examined_members(client):
             name, vitals = member.name, member.vitals
             if name in cut_off or not _may_check(vitals):
                 continue
-            if vitals is not None and not reports_trust(vitals):
-                old[name] = (
-                    "runs a version that ignores this: upgrade it, or give it the list of `coordinator certs revoke`"
-                )
-            elif vitals is None or vitals.revocations_revision < revision:
+            if vitals is None or vitals.revocations_revision < revision:
                 late[name] = "has not confirmed it, and will refuse it once it has caught up"
         if not late or time.monotonic() >= deadline:
-            return old | late
+            return late
         time.sleep(PAUSE_S)

@@ -110,7 +110,7 @@ def report_effect(
             most = max(most, effect.affected + effect.unaffected)
             most_affected = max(most_affected, effect.affected)
     except errors.CoordinatorError as error:
-        failure = _reason(error)
+        failure = error_message(error, options().endpoints)
     except KeyboardInterrupt:
         failure, code = "the wait was interrupted", EXIT_INTERRUPTED
     if effect is not None:
@@ -144,7 +144,9 @@ def report_standing_refusals(client: Client, documents: Iterable[KeyValue]) -> N
     try:
         effect = next(_follow(client, asked, revision, wait=True))
     except errors.CoordinatorError as error:
-        _say(f"it is unknown whether programs refuse the stored documents: {_reason(error)}")
+        _say(
+            f"it is unknown whether programs refuse the stored documents: {error_message(error, options().endpoints)}"
+        )
         # Only an outage fails the command. A compacted revision or a missing right would fail every repetition.
         if isinstance(error, errors.Unavailable | errors.DeadlineExceeded):
             click.get_current_context().exit(EXIT_UNCONFIRMED)
@@ -210,12 +212,6 @@ def _is_final(effect: _Effect, waited_s: float, wait: bool) -> bool:
         effect.changed_again and effect.taken < effect.affected
     )
     return waited_s >= (REPORTED_S if late else REFUSED_S)
-
-
-def _reason(error: errors.CoordinatorError) -> str:
-    if isinstance(error, errors.NotFound):
-        return "the node runs an older release, which can't tell; see `coordctl config faults`"
-    return error_message(error, options().endpoints)
 
 
 def _programs(count: int) -> str:

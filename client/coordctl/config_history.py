@@ -1,8 +1,7 @@
 """The commands `config history`, `config diff` and `config rollback`."""
 
-import os
 from collections.abc import Iterable, Iterator
-from itertools import groupby, pairwise
+from itertools import groupby
 
 import click
 
@@ -21,7 +20,6 @@ from coordinator_client import (
     Event,
     EventBatch,
     EventType,
-    InvalidArgument,
     Key,
     KeyValue,
     KeyVersion,
@@ -30,9 +28,7 @@ from coordinator_client import (
     Put,
 )
 from coordinator_common.configuration.changes import differences, rollback_plan, show_difference
-from coordinator_common.configuration.keys import ROOT, prefix_of
-
-HISTORY_TIMEOUT_S = 30.0
+from coordinator_common.configuration.keys import prefix_of
 
 ATTEMPTS_MAX = 10
 """How often a rollback is planned, if others change the configuration at the same time."""
@@ -73,11 +69,7 @@ def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
 
 def _batches(client: Client, application: str) -> Iterator[EventBatch]:
     """Yields all of an application's changes that are still in history, oldest first."""
-    try:
-        versions = client.history(prefix_of(application), prefix=True)
-    except InvalidArgument:
-        yield from _watched_batches(client, application)
-        return
+    versions = client.history(prefix_of(application), prefix=True)
     ordered = sorted(versions, key=lambda version: (version.kv.mod_revision, version.kv.key))
     for revision, group in groupby(ordered, lambda version: version.kv.mod_revision):
         yield EventBatch(revision, tuple(map(_event, group)))
@@ -86,23 +78,6 @@ def _batches(client: Client, application: str) -> Iterator[EventBatch]:
 def _event(version: KeyVersion) -> Event:
     kind = EventType.DELETE if version.deleted else EventType.PUT
     return Event(kind, version.kv, None, version.cause, version.author, version.time)
-
-
-def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
-    """Yields an application's changes since the last compaction, by replaying them through a watch.
-
-    This is the fallback for older nodes, which can't return the history of a prefix.
-    """
-    status = client.status()
-    start = status.compacted_revision + 1
-    with client.watch(
-        prefix_of(application), prefix=True, start_revision=start, progress=True
-    ) as watch:
-        while watch.next_revision <= status.revision:
-            watch.request_progress()
-            batch = watch.next(HISTORY_TIMEOUT_S)
-            if batch.events:
-                yield batch
 
 
 @click.command(short_help="Prints the change history of an application's configuration.")
@@ -159,25 +134,7 @@ def diff(application: str, before: int, after: int, document: bytes | None) -> N
             printer.line(line)
 
 
-class _Rollback(click.Command):
-    """Refuses a document's key in `--key`, which is how earlier releases selected a document.
-
-    `--key` now names the private key for TLS. Without this check, an old script that means to roll back one document
-    would roll back all documents.
-    """
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        keys = [value for name, value in pairwise(args) if name == "--key"]
-        keys += [each.removeprefix("--key=") for each in args if each.startswith("--key=")]
-        if len(keys) > 1 or any(key.startswith(ROOT) and not os.path.isfile(key) for key in keys):
-            raise click.UsageError(
-                "--key is the private key of the client certificate: name a document with --document",
-                ctx,
-            )
-        return super().parse_args(ctx, args)
-
-
-@click.command(cls=_Rollback, short_help="Rolls an application's configuration back to a revision.")
+@click.command(short_help="Rolls an application's configuration back to a revision.")
 @click.argument("application", type=arguments.text)
 @click.argument("revision", type=arguments.number)
 @_document_option

@@ -47,7 +47,7 @@ def status(digest: bool) -> None:
     Exits with 4 if no member replies, and with 1 if the endpoints belong to different clusters.
 
     The column FORMAT shows the version of the format in which the data is stored. With TLS, the column EXPIRES shows
-    the earliest expiry among the member's certificates. Very old releases report neither column. In JSON, `majority`
+    the earliest expiry among the member's certificates. In JSON, `majority`
     says whether a majority of the voters is running and has a leader; it is null if no node answers.
     """
     with options().connect() as client:

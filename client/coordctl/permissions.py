@@ -25,11 +25,11 @@ Span = tuple[bytes, bytes]
 def layout_of(client: Client) -> Layout:
     """Returns the key prefixes under which the cluster stores ZooKeeper znodes and Consul keys.
 
-    Nodes of release 0.2.0 do not report these prefixes.
+    The result is empty if no member reports them to this user, and the default prefixes then apply.
     """
     try:
         reports = [each.vitals.settings for each in examine(client).members if each.vitals]
-    except errors.RequestRefused:  # Release 0.1.0 lacks this gRPC method.
+    except errors.RequestRefused:  # The user may lack the right to examine the cluster.
         reports = []
     return {name: each[name] for each in reports for name in LAYOUT if name in each}
 

@@ -355,13 +355,8 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
 
 
 def failed_services(client: Client) -> pb.ListDeadServicesResponse:
-    """Returns the services that are dead or down. The reply is empty if the node is too old to report them."""
-    try:
-        return ask(client, LIST_DEAD, pb.ListDeadServicesRequest())
-    except errors.RequestRefused as error:
-        if error.reason != "OLD_VERSION":
-            raise
-        return pb.ListDeadServicesResponse()
+    """Returns the services that are dead or down."""
+    return ask(client, LIST_DEAD, pb.ListDeadServicesRequest())
 
 
 def death_json(dead: pb.DeadService) -> dict[str, Any]:

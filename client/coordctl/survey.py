@@ -202,7 +202,8 @@ class _Asker:
         try:
             examined = self._call(address, calls.EXAMINE, cluster_pb2.ExamineRequest())
             return Answer(address, status, examination_in(examined))
-        except errors.CoordinatorError, msgspec.ValidationError:  # 0.1.0 lacks this method.
+        except errors.CoordinatorError, msgspec.ValidationError:
+            # The node's status is still worth showing.
             return Answer(address, status)
 
     def _call[Request: Message, Reply: Message](
@@ -241,25 +242,21 @@ def _failure(member: Member, answer: Answer) -> str:
 def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examination:
     """Merges the nodes' examinations, which are the health reports that each node has collected from the members.
 
-    The most complete examination is the basis. The other answers fill its gaps: members that its node can't reach, and
-    members that run an older release.
+    The most complete examination is the basis. The other answers add the members that its node can't reach.
     """
     statuses = [each.status for each in answers if isinstance(each.status, MemberStatus)]
     examinations = [each.examination for each in answers if each.examination is not None]
     cluster = max(examinations, key=_completeness, default=None) or _without_examination(members)
     reports: dict[int, Vitals] = {}
     for each in (each for examination in examinations for each in examination.members):
-        # Several nodes may have relayed this member's report. A node of an earlier release drops the fields that it
-        # does not know, such as `settings`, so prefer a copy that still has them.
-        known = reports.get(each.id, Vitals())
-        if each.vitals and each.vitals.complete and (each.vitals.settings or not known.settings):
+        if each.vitals and each.vitals.complete:
             reports[each.id] = each.vitals
     for examination in examinations:
         # A node's report on itself has all fields, and the result of the lookups that it has just made.
         reports |= {
             e.id: e.vitals for e in examination.members if e.name == examination.node and e.vitals
         }
-        # The basis may come from an earlier release, which lacks these facts. A sick node's may be outdated.
+        # The basis may come from a sick node, whose facts may be outdated.
         if any(
             e.name == examination.node and e.vitals and not e.vitals.trouble
             for e in examination.members
@@ -291,7 +288,7 @@ def _completeness(examination: Examination) -> tuple[int, bool]:
 
 
 def _without_examination(members: Sequence[Member]) -> Examination:
-    """Builds an `Examination` without health reports from the member list. Release 0.1.0 has no such reports."""
+    """Builds an `Examination` without health reports from the member list, if no node could be examined."""
     return Examination(
         leader=next((each.name for each in members if each.leader), ""),
         members=tuple(

@@ -418,7 +418,6 @@ class Nodes:
     async def _find_cluster(self, url: str) -> int:
         try:
             reply = await self._send(_Attempt(url, FIND_S), "GET", CLUSTER)
-            # Nodes of earlier releases don't know the path.
             return int(reply.body) if reply.status == 200 else 0
         except _Failed, ValueError:
             return 0

@@ -59,10 +59,7 @@ def ages_s_max(host: AgentHost, request: web.Request) -> tuple[float, float]:
 
 
 def staleness(lag_s_max: float) -> list[str]:
-    """Returns the query parameters that allow an answer up to `lag_s_max` seconds old.
-
-    `max_stale` is always sent together with `stale`, because nodes of earlier releases only know `stale`.
-    """
+    """Returns the query parameters that allow an answer up to `lag_s_max` seconds old."""
     limit = [f"max_stale={lag_s_max:.9f}s"] if lag_s_max < math.inf else []
     return ["stale", *limit] if lag_s_max > 0 else []
 
@@ -181,10 +178,7 @@ class KnownTokens:
             raise
         changed_at_s = -math.inf
         if (before := self._known.pop(token, None)) is not None:
-            # During an upgrade, older nodes send 0 as the mark (the checksum of the token's permissions). Keep the
-            # previous mark in that case.
-            mark = mark or max(before.mark, 0)
-            changed_at_s = before.changed_at_s if before.mark in (0, mark) else now_s
+            changed_at_s = before.changed_at_s if before.mark == mark else now_s
         ends_at_s = now_s + left_ms / 1000 if left_ms else math.inf
         self._keep(token, _Known(now_s, mark, ends_at_s, changed_at_s))
         return True

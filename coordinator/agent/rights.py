@@ -129,12 +129,9 @@ class Rights:
         """
         if self._host.is_recovery_token(token):
             return
-        for name in (right, HOST) if fresh else ():
-            self._answers.pop((self._host.token_of_caller(token), name), None)
-        access = await self._access(token, [right, HOST])
-        # Nodes of earlier releases don't know the rights CONTROL and LOG, and answer NONE. In that case, require write
-        # access to the host instead.
-        _require(access.get(HOST if access.get(right) == NONE else right), WRITE)
+        if fresh:
+            self._answers.pop((self._host.token_of_caller(token), right), None)
+        _require((await self._access(token, [right])).get(right), WRITE)
 
     async def require_name(self, token: str, name: str) -> None:
         """Raises if the caller may not register a service with this name.

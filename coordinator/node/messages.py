@@ -9,11 +9,8 @@ from coordinator_common.diagnosis.facts import Seconds, Vitals
 MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
-A member must not be sent messages of a newer version than its own.
-Version 1 has the messages in this file up to `DiskReport`, except `Finalize` and `ConfirmingKeepAlive`. (The data
-format, and not this version, decides whether `ConfirmingKeepAlive` may be sent.)
-Version 2 adds the messages for channels, from `Published` on.
-Version 3 adds `Finalize`, and shard channels in the messages for channels.
+A member must not be sent messages of a newer version than its own. Members of 0.8.0 have version 3, and send no
+messages of channels to a member until it has reported its version.
 """
 
 
@@ -93,7 +90,7 @@ class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
 
     attachments: tuple[tuple[int, int], ...]
     open: tuple[tuple[int, int], ...] = ()
-    """The streams that are still open, in the same form; sent to a new leader. Earlier releases ignore it."""
+    """The streams that are still open, in the same form; sent to a new leader."""
     renewed: tuple[int, ...] = ()
     """The sessions that were recently renewed through the sender; sent to a new leader.
 
@@ -227,11 +224,11 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     overloads: bool = False
     """Whether to reply with `Progress.overloads`, `Progress.lags` and `Progress.left_ms`, too."""
     subscribers: SubscriberQuestion | None = None
-    """If set, asks for a `SubscriberReport`, too. Members of earlier releases ignore it, and reply without a report."""
+    """If set, asks for a `SubscriberReport`, too."""
     ages: bool = False
-    """Whether to reply with an `AgeReport`, too. Members of earlier releases ignore it."""
+    """Whether to reply with an `AgeReport`, too."""
     delegated: Delegated | None = None
-    """If set, asks for a `DelegatedReport`, too. Members of earlier releases ignore it, and reply without a report."""
+    """If set, asks for a `DelegatedReport`, too."""
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):
@@ -279,19 +276,19 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     lags: tuple[tuple[int, int], ...] | None = None
     """How many milliseconds ago each recent lag of the sender (`Load.lags`) began and ended.
 
-    It is None if the sender runs an earlier release.
+    It is None unless the question asks for `overloads`.
     """
     left_ms: int | None = None
     """How many milliseconds ago clients may last have moved from the sender to other members; see `Load.left_at`."""
     subscribers: SubscriberReport | None = None
     time_s: Seconds | None = None
-    """The sender's wall clock, in seconds since 1970; None from earlier releases."""
+    """The sender's wall clock, in seconds since 1970."""
     ages: AgeReport | None = None
     origin: str = ""
-    """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
+    """The origin of the sender's data: FOUNDER, JOINED or OLDER."""
     delegated: DelegatedReport | None = None
     arrived_ms: int | None = None
-    """The age of the sender's `Load.arrived_at`; None if it has had no such wave, or runs an earlier release."""
+    """The age of the sender's `Load.arrived_at`; None if it has had no such wave."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -126,9 +126,10 @@ def main() -> None:
 
 def become_node(arguments: Sequence[str], settings: dict[str, str], log: str) -> NoReturn:
     """Runs a node in this process, and exits when the node stops."""
-    from coordinator import cli
+    from coordinator import cli, signals
 
     _leave(settings, log)
+    signals.prepare(arguments)
     run_and_end(partial(cli.main, arguments, prog_name="coordinator"))
 
 

@@ -21,7 +21,8 @@ from scripts.environment import ROOT
 from tests.cluster.machines import Machine
 
 PYTHON = f"python{sysconfig.get_python_version()}"
-EARLIER = "0.1.0"
+EARLIER = "0.8.0.post0"
+"""The version that the last release reports on these machines, which differs from that of any checkout."""
 CURRENT = f"/opt/coordinator-{__version__}"
 OTHER = "/opt/coordinator-other"
 """A second virtual environment with this version."""

@@ -1,8 +1,7 @@
 """Operates a cluster on three simulated machines by running the manual's code blocks that are marked `ssh`.
 
-`coordinator init` is newer than the last release, so the test begins with a cluster of that release that was set up by
-hand. The cluster is upgraded and backed up. Then its machines are lost, and its data moves to a cluster created by
-`init`.
+The test begins with a cluster of the last release that was set up by hand. The cluster is upgraded and backed up. Then
+its machines are lost, and its data moves to a cluster created by `coordinator init`.
 """
 
 import compileall
@@ -69,7 +68,7 @@ done
 coordctl context set production --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 \\
     --cacert certs/ca.pem --cert certs/user-root.pem --key certs/user-root.key
 coordctl context use production
-# That version does not tell systemd when it is ready.
+# This unit does not wait until the node is ready.
 for _ in $(seq 60); do coordctl user add root --no-password && break; sleep 1; done
 coordctl user grant root root
 coordctl auth enable
@@ -86,10 +85,9 @@ def upgrade(operator: Operator, writer: Writer) -> None:
 
     operator.wait_status("version", EARLIER, EARLIER, EARLIER)
     operator.follow("Upgrade to a new version")
-    check([__version__] * 3, 2)
+    check([__version__] * 3, VERSION)
     operator.follow("Go back to the old version")
-    check([__version__, EARLIER, __version__], 2)
-    assert "n2" in operator.run("coordctl upgrade finalize", code=1)
+    check([__version__, EARLIER, __version__], VERSION)
     # While n3 is down, a write needs the node that was downgraded.
     operator.run("ssh root@10.0.0.3 systemctl stop coordinator")
     writer.progress()
@@ -191,9 +189,11 @@ def fill_backup_disk(operator: Operator, writer: Writer) -> None:
 @pytest.mark.full
 @pytest.mark.timeout(2400)
 def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
-    earlier = releases.unpack("12f9a23", tmp_path / "earlier")
+    earlier = releases.unpack(releases.V0_8_0, tmp_path / "earlier")
     if earlier is None:
-        pytest.skip("the history does not contain 12f9a23")
+        pytest.skip("the history does not contain {releases.V0_8_0}")
+    with (earlier / "coordinator/__init__.py").open("a") as package:
+        package.write(f"__version__ = {EARLIER!r}\n")
     compileall.compile_dir(earlier, quiet=1)
     with contextlib.ExitStack() as running:
         *machines, desk = running.enter_context(network(6))

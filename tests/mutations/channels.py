@@ -12,11 +12,12 @@ def of_channels(name: str, module: str, old: str, new: str, test: str = HUB) -> 
 
 
 MUTATIONS = [
-    of_channels(
-        "an-old-member-gets-no-messages-of-shard-channels",
-        "exchange",
-        "            link.drop_sharded()\n",
-        "            pass\n",
+    Mutation(
+        "members-report-the-version-of-their-messages",
+        "coordinator/node/health/polls.py",
+        "            MESSAGES_VERSION,\n",
+        "            1,\n",
+        HUB,
     ),
     Mutation(
         "only-root-lists-and-kills-redis-clients",
@@ -24,12 +25,6 @@ MUTATIONS = [
         "if command.root and not client.node.rights.root:",
         "if False:",
         REDIS,
-    ),
-    of_channels(
-        "an-old-member-gets-no-messages-of-channels",
-        "exchange",
-        "        if link.version is None:\n            if not link.asked",
-        "        if False:\n            if not link.asked",
     ),
     of_channels(
         "few-messages-of-channels-are-under-way-to-a-member",

@@ -10,6 +10,13 @@ def of_setup(name: str, module: str, old: str, new: str, test: str = "systemd") 
 
 
 MUTATIONS = [
+    Mutation(
+        "a-switch-refuses-a-release-that-is-too-old",
+        "coordinator/tools/setup/programs.py",
+        "_OLDEST = (0, 8)",
+        "_OLDEST = (0, 0)",
+        "tests/unit/tools/setup/test_systemd.py::test_a_release_that_is_too_old_is_refused_by_its_version",
+    ),
     of_setup("an-installation-keeps-revocations", "systemd", "[trusted, *named]", "[]"),
     of_setup("a-needed-node-is-not-restarted", "systemd", "    members.check_dispensable()\n", ""),
     of_setup("a-failed-change-is-undone", "change", "conclude(keep=False)", "conclude(keep=True)"),

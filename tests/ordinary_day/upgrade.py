@@ -1,4 +1,4 @@
-"""A day on which a cluster of 0.7.0 is upgraded, goes back, and is upgraded again. Its clients stay on 0.7.0."""
+"""A day on which a cluster of 0.8.0 is upgraded, goes back, and is upgraded again. Its clients stay on 0.8.0."""
 
 import asyncio
 import os
@@ -27,16 +27,6 @@ UPGRADE_TO = "TESTS_UPGRADE_TO"
 """The environment variable that tells the process with the old release which version this checkout has."""
 IMPORTED = Path(coordinator.__file__).parents[1]
 """The folder from which this process has imported the product."""
-
-OLD_LIBRARY_FAILS = {
-    "closed_connections_beside_a_broken_instance": "A retry returns the ejected instance's error.",
-}
-"""The events that are left out, each with the reason why it fails on 0.7.0 without any upgrade."""
-OLD_SERVER_FAILS = {
-    "deployment_at_a_quota_of_sessions": "Sessions for numbered writes use up the quota.",
-    "instance_that_hangs_on_half_of_its_requests": "Other members repeat the failed probes.",
-}
-"""The same for faults of the nodes and the agent. These events are played only after the last pass."""
 
 
 def ran_with_old_release(request: pytest.FixtureRequest, folder: Path) -> bool:
@@ -92,9 +82,6 @@ def switch(process: Process, source: Path, *uses: str) -> Event:
 async def forward_back_and_forward(day: Day, chosen: list[Event], seed: int) -> None:
     """Plays a round of events during each pass. The switches are among them, so that events meet mixed versions."""
     production = day.production
-    possible = [each for each in chosen if each.play.__name__ not in OLD_LIBRARY_FAILS]
-    repaired = [each for each in possible if each.play.__name__ in OLD_SERVER_FAILS]
-    others = [each for each in possible if each not in repaired]
     await check_versions(day)
     # The new version is compiled and loaded before anything stops, because the agent must return within its TTL.
     for _ in range(fork_server.FORK_SERVERS):
@@ -103,6 +90,5 @@ async def forward_back_and_forward(day: Day, chosen: list[Event], seed: int) -> 
         switches = [switch(node, source) for node in production.nodes]
         # The event that uses `archive` sends one DNS query to the agent, and does not repeat it.
         switches.append(switch(production.agent, source, "archive"))
-        await day.play([*others, *switches], f"{seed} {number}")
+        await day.play([*chosen, *switches], f"{seed} {number}")
     await production.coordctl("upgrade", "finalize")
-    await day.play(repaired, str(seed))

@@ -60,7 +60,6 @@ NO_REFUSALS = (
     "add it again, or delete its folder",
     "Its certificate is valid until",
     "does not name the present members",
-    "runs a version that ignores this",
     "the target is gone",
     "another handler for SIGTERM",
     "keep the version of its rollout",

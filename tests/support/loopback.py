@@ -6,12 +6,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from coordinator_common.names import NAMES, Address
+
 
 def resolve_to(monkeypatch: pytest.MonkeyPatch, *servers: tuple[str, int]) -> None:
     """Makes every name lead to these servers. Their ports may differ, so that one loopback address is enough."""
-    # The ordinary day also imports this file with the library of 0.6.0, which lacks that module.
-    from coordinator_common.names import NAMES, Address
-
     found = [Address(socket.AF_INET, *server) for server in servers]
     monkeypatch.setattr(NAMES, "resolve", Mock(return_value=found))
     monkeypatch.setattr(NAMES, "resolve_async", AsyncMock(return_value=found))

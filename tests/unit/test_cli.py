@@ -50,7 +50,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
 
         def run(*command: str, cwd: Path = folder) -> subprocess.CompletedProcess[str]:
             assert command[:3] == (sys.executable, "-m", "coordinator")
-            program = "from coordinator.cli import main; from tests.support.exits import run_and_end; run_and_end(main)"
+            program = "from coordinator.__main__ import main; from tests.support.exits import run_and_end; "
+            program += "run_and_end(main)"
             return python.run(program, *command[3:], cwd=cwd)
 
         yield run

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from coordctl.subtrees.sources import LIST_CHANGES, WRITE, Cluster
+from coordctl.subtrees.sources import WRITE, Cluster
 from coordinator_client import errors
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.configuration.rollouts import NEXT
@@ -185,7 +185,7 @@ class Mover:
             for number in [numbers[change.item.place]]
         ]
         if not self.dry_run:
-            self.revisions += reply.revisions or self._inferred(reply.header.revision, results)
+            self.revisions += reply.revisions
         return results
 
     def _prerequisites(self, above: Sequence[Change], page: Sequence[Change]) -> list[Change]:
@@ -226,20 +226,6 @@ class Mover:
         if len(halves) == 1:
             return [Result(change, REFUSED, refusal) for change in page]
         return [result for half in halves for result in self._write(*half)]
-
-    def _inferred(self, revision: int, results: list[Result]) -> list[int]:
-        """Works out in which revisions a page was written. Nodes of earlier releases don't report that."""
-        keys = [each for each in results if each.outcome in DONE and not each.change.item.is_folder]
-        if any(each.outcome != SAME for each in keys):
-            return [revision]
-        if keys and self.move:
-            # The outcome SAME only says that the destination already had the value. The move may still have deleted the
-            # source key, so look for that delete in history.
-            request = pb.ListChangesRequest(revision=revision, prefix=keys[0].change.origin)
-            with suppress(errors.Compacted):
-                found = self.cluster.ask(LIST_CHANGES, request).keys
-                return [revision for each in found if each.deleted and each.key == request.prefix]
-        return []
 
 
 def is_one_page(changes: Iterable[Change], scale: int) -> bool:

@@ -119,7 +119,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
 
     @property
     def complete(self) -> bool:
-        """Whether the report is complete. A member that runs 0.1.0 reports little more than its version."""
+        """Whether the report is complete. If only a member's status is known, it has little more than the version."""
         return self.format > 0
 
 

@@ -342,7 +342,7 @@ def _versions(case: _Case) -> _Found:
             "info",
             "",
             f"Clocks, disk latency, certificates and backups were not checked on {_listed(silent)}.",
-            "Members report these from version 0.2.0 on.",
+            "Only the status of these members could be read. Run `coordctl doctor` again.",
         )
 
 

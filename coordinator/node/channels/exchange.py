@@ -2,11 +2,6 @@
 
 The connection between two members also carries Raft's messages. So only about `WINDOW_BYTES` are in flight to a
 member, and further messages wait in a queue here. If a member is so slow that its queue is full, it misses messages.
-
-Members of earlier releases don't know these messages, so each member is asked for its version before anything is sent
-to it. A member that does not support channels can have no subscribers, and is sent no messages. In the same way,
-messages to shard channels (Redis's `SPUBLISH`, a separate namespace of channels) go only to members that support shard
-channels.
 """
 
 import asyncio
@@ -22,12 +17,10 @@ from coordinator.limit_log import report_late_member
 from coordinator.metrics.measures import Measures
 from coordinator.node.channels.subscriber import Run
 from coordinator.node.messages import (
-    MESSAGES_VERSION,
     ChannelQuestion,
     ChannelReport,
     Delivered,
     Message,
-    ProgressQuestion,
     Published,
     encode_message,
 )
@@ -40,13 +33,7 @@ ANSWER_TIMEOUT_S = 0.5
 """How long publishers wait for a member that answers nothing. They then ignore that member until it answers again."""
 RETRY_S = 0.01
 """The pause before the next attempt to send, if the connection to a member was full."""
-CHANNELS_VERSION = 2
-"""The first `MESSAGES_VERSION` that supports channels."""
-SHARDS_VERSION = 3
-"""The first `MESSAGES_VERSION` that supports shard channels."""
-assert SHARDS_VERSION <= MESSAGES_VERSION
 
-_VERSION_QUESTION = encode_message(ProgressQuestion(0))
 _encoder = msgspec.msgpack.Encoder()
 
 
@@ -66,7 +53,6 @@ def encode_run(run: Run) -> msgspec.Raw:
     """
     encoded = run.rendered.get("members")
     if encoded is None:
-        # Members that don't support shard channels accept exactly two fields, so the third is only sent if needed.
         fields = (run.channel, run.payloads, True) if run.sharded else (run.channel, run.payloads)
         encoded = run.rendered["members"] = _encoder.encode(fields)
     return msgspec.Raw(encoded)
@@ -131,10 +117,6 @@ class _Link:
     """The link to one other member: the messages that are queued for it, or that it has yet to acknowledge."""
 
     member: int
-    version: int | None = None
-    """The member's `MESSAGES_VERSION`; None while it is unknown."""
-    asked: bool = False
-    """Whether the member has been asked for its version."""
     notes: deque[bytes] = field(default_factory=deque)
     """Encoded control messages for the member, such as acknowledgements. They are sent ahead of `queue`."""
     queue: deque[Publication] = field(default_factory=deque)
@@ -153,19 +135,6 @@ class _Link:
     def waiting(self) -> bool:
         """Whether something waits to be sent or answered."""
         return bool(self.queue or self.sent or self.notes)
-
-    def may_know(self, *, sharded: bool) -> bool:
-        """Returns False if the member certainly does not support channels or, with `sharded`, shard channels."""
-        needed = SHARDS_VERSION if sharded else CHANNELS_VERSION
-        return self.version is None or self.version >= needed
-
-    def drop_sharded(self) -> None:
-        """Drops the waiting messages to shard channels."""
-        dropped = [each for each in self.queue if each.run.sharded]
-        self.queue = deque(each for each in self.queue if not each.run.sharded)
-        for publication in dropped:
-            self.queued_bytes -= publication.run.size_bytes
-            publication.answer(self.member, 0)
 
     def next_batch(self) -> tuple[list[Publication], int]:
         """Returns the next messages to send, and their size."""
@@ -225,35 +194,19 @@ class Exchange:
         The future's result is None if the member can't answer.
         """
 
-    def _reachable(self, *, sharded: bool) -> list[_Link]:
-        """Returns the links to the connected members that may support channels or, with `sharded`, shard channels."""
-        found = []
-        for peer in self._consensus.members:
-            if peer.id != self._member_id and self._consensus.connected(peer.id):
-                link = self._link(peer.id)
-                if link.may_know(sharded=sharded):
-                    found.append(link)
-        return found
+    def _reachable(self) -> list[_Link]:
+        """Returns the links to the other members that are connected."""
+        return [
+            self._link(peer.id)
+            for peer in self._consensus.members
+            if peer.id != self._member_id and self._consensus.connected(peer.id)
+        ]
 
     def _link(self, member: int) -> _Link:
         link = self._links.get(member)
         if link is None:
             link = self._links[member] = _Link(member)
         return link
-
-    def note_version(self, member: int, version: int) -> None:
-        """Records a member's `MESSAGES_VERSION`. Sends its queued messages, or drops them if it can't read them."""
-        link = self._link(member)
-        if link.version is not None:
-            return
-        link.version = version
-        if version < CHANNELS_VERSION:
-            link.clear()
-            self._forget_questions(member)
-            return
-        if version < SHARDS_VERSION:
-            link.drop_sharded()
-        self._flush(link)
 
     def peer_lost(self, member: int) -> None:
         """Handles a broken connection to a member. The member misses all messages that it has not received yet."""
@@ -272,7 +225,7 @@ class Exchange:
     def send(self, publication: Publication) -> None:
         """Queues messages for all other members."""
         size = publication.run.size_bytes
-        for link in self._reachable(sharded=publication.run.sharded):
+        for link in self._reachable():
             if link.queued_bytes + size > self._queue_max and link.queue:
                 self._measures.messages_dropped += len(publication.run.payloads)
                 continue
@@ -299,10 +252,6 @@ class Exchange:
 
     def _send(self, link: _Link) -> bool:
         """Sends a member the messages that wait for it. Returns False if the connection is full."""
-        if link.version is None:
-            if not link.asked and link.waiting:
-                link.asked = self._consensus.send(link.member, _VERSION_QUESTION)
-            return link.asked or not link.waiting
         while link.notes:
             if not self._consensus.send(link.member, link.notes[0]):
                 return False
@@ -324,8 +273,6 @@ class Exchange:
                 report_late_member(link.member)
             link.late = True
             link.release()
-            # Ask for the version again if it is still unknown, as the member's answer may have been lost.
-            link.asked = False
         self._flush(link)
 
     def acknowledge(self, member: int, number: int, receivers: Sequence[int]) -> None:
@@ -359,8 +306,7 @@ class Exchange:
         """Asks the other members about their channels, and returns the reports that arrive in time, by member id."""
         futures: dict[int, asyncio.Future[ChannelReport | None]] = {}
         numbers = []
-        links = self._reachable(sharded=question.sharded)
-        for link in links:
+        for link in self._reachable():
             number = next(self._numbers)
             numbers.append(number)
             futures[link.member] = self._loop.create_future()
@@ -373,13 +319,9 @@ class Exchange:
             for number in numbers:
                 self._questions.pop(number, None)
         return {
-            link.member: report
-            for link in links
-            # If a member turned out not to support shard channels, its report lists ordinary channels instead, and must
-            # be ignored.
-            if link.may_know(sharded=question.sharded)
-            and futures[link.member].done()
-            and (report := futures[link.member].result()) is not None
+            member: report
+            for member, future in futures.items()
+            if future.done() and (report := future.result()) is not None
         }
 
     def reply(self, member: int, report: ChannelReport) -> None:

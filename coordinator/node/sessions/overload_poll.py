@@ -3,7 +3,7 @@
 Overload extends the TTLs of sessions, because an overloaded member may have keep-alives that it has not read yet. Such
 a member can't report its overload until it runs again. So the leader waits for its reply. A member that does not reply
 in time counts as failed: its clients are assumed to move to other members, and later polls don't wait for it until it
-replies again. Members of releases before 0.2.0 reply, but report no overloads.
+replies again.
 """
 
 import asyncio
@@ -103,13 +103,11 @@ class OverloadPoll:
         if not self._first < message.number <= self._number:
             return
         now = self._loop.time()
-        overloads = periods_of(message.overloads, now)
         self._reported[member] = Report(
-            overloads,
-            overloads if message.lags is None else periods_of(message.lags, now),
+            periods_of(message.overloads, now),
+            periods_of(message.lags or (), now),
             moment_of(message.left_ms, now),
-            # Members of earlier releases never report which sessions were renewed through them.
-            math.inf if message.lags is None else -math.inf,
+            -math.inf,
             moment_of(message.arrived_ms, now),
         )
         self._asked_at.pop(member, None)

@@ -48,7 +48,6 @@ class StateVersion:
         self._state = state
         self._member_id = member_id
         self._progress = progress
-        self._first_revision = StateMachine().revision
         self._loop = asyncio.get_running_loop()
         self._next_at = 0.0
         self._known: dict[int, Progress] = {}  # The replies to the last poll, by member id.
@@ -103,15 +102,10 @@ class StateVersion:
         self._decide()
 
     def answered(self, member: int, message: Progress) -> None:
-        """Records a member's reply. A release that supports only version 1 does not name a version in its reply."""
+        """Records a member's reply."""
         if self._state.version < VERSION:
             self._known[member] = message
-            # A member of an earlier release does not say where its data came from. It counts as `OLDER` (having older
-            # data) if it knows only version 1, or if it has `hold_format` set and the cluster has data. The cluster may
-            # then have to stay at version 1.
-            holds_data = message.holds_format and self._state.revision > self._first_revision
-            stays = message.state_version == 1 or (holds_data and not message.origin)
-            self._origins.add(OLDER if stays else message.origin)
+            self._origins.add(message.origin)
             self._decide()
 
     def _decide(self) -> None:

@@ -13,7 +13,7 @@ from coordinator.tools.migration.consul_api import SERVERS, Api, Rejected
 
 MANAGEMENT = "00000000-0000-0000-0000-000000000001"
 """The id of the policy that allows everything."""
-ACLS_OFF, NOT_FOUND, UNSUPPORTED = 401, 404, 501
+ACLS_OFF, NOT_FOUND = 401, 404
 UNKNOWN = Rule("", "", "deny")
 """A placeholder for rules that this module can't interpret."""
 
@@ -100,16 +100,13 @@ def omissions_of(api: Api, prefix: str, *, services: bool, vouched: bool) -> Ite
 
 
 def _is_older_and_open(api: Api, status: int) -> bool:
-    """Returns whether the server is an old release that can't show a token's rules, but hides nothing.
+    """Returns whether the server is an old Consul that can't show a token's rules, but hides nothing.
 
     `status` is the HTTP status with which the server refused to show the rules.
     """
     try:
         api.ask("GET", "acl/list")
     except Rejected as refusal:
-        if refusal.status == UNSUPPORTED:
-            # This is Coordinator 0.2.0, which lists tokens only for callers with full permissions.
-            return api.optional("acl/tokens") is not None
         return status == NOT_FOUND and refusal.status in (ACLS_OFF, NOT_FOUND)
     # `acl/list` succeeds only for a management token. Such a token can read everything. If the request for the rules
     # got a 404, the server is a Consul before 1.4, which lacks that endpoint.

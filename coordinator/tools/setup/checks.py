@@ -156,22 +156,6 @@ def check_still_revoked(before: Settings, after: Settings) -> None:
             )
 
 
-def check_revoked_in_files(settings: Settings) -> None:
-    """Refuses a downgrade unless the CA files' CRLs list every certificate that the cluster has revoked.
-
-    Older releases know only CRLs, and would accept a certificate that was revoked only with `coordctl cert revoke`.
-    """
-    serials = {id.partition("-")[0] for id in read_remembered(Path(settings.data_dir))}
-    for file in filter(None, (getattr(settings, setting) for setting in AUTHORITIES)):
-        lists = _lists(_read(file)).values()
-        listed = {f"{entry.serial_number:X}" for each in lists for entry in each}
-        if missing := sorted(serials - listed):
-            raise ConfigError(
-                f"this version would accept {len(missing)} revoked certificates, such as {missing[0]}: first revoke "
-                f"those of `coordctl cert list` with `coordinator certs revoke`, and append the list to {file}"
-            )
-
-
 def _missing_lists(old: bytes, new: bytes) -> list[bytes]:
     """Returns the CRLs in the CA file `old` that revoke a certificate which `new` would accept."""
     authorities, known = _certificates(new), _lists(new).values()

@@ -178,7 +178,7 @@ def _fill(
 def _settings(machine: Machine, machines: Sequence[Machine], certificate_optional: bool) -> str:
     everywhere, own = machine.everywhere, f"{SETTINGS_DIR}/node-{machine.name}"
     cluster = ",".join(f"{each.name}={each.address(PEER_PORT)}" for each in machines)
-    # The peer port of 0.6.0 refuses IPv4 at [::], which could stop a cluster that goes back to that release.
+    # The peer port is open to IPv6 only if a member needs that.
     needs_ipv6 = any(each.families == {socket.AF_INET6} for each in machines)
     for_peers = everywhere if needs_ipv6 else "0.0.0.0"
     optional = "tls_client_cert_optional = true\n" if certificate_optional else ""

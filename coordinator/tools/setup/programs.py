@@ -20,36 +20,29 @@ _NOBODY = 65534
 _START = re.compile(r"^ExecStart=(.+?) serve\b", re.MULTILINE)
 _PYTHON = re.compile(r'"([^"\\%]+)" -P -m coordinator')
 _QUESTION = """
-import json, os, sys
-from coordinator import __path__, __version__, cli
-from coordinator.state import model
+import json, sys
+from coordinator import __path__, __version__
+print(__version__, flush=True)
+from coordinator import cli
+from coordinator.state.model import VERSION
 try:
-    cli.load({}, file=sys.argv[1], **({"sections": cli.SECTIONS} if hasattr(cli, "SECTIONS") else {}))
+    cli.load({}, file=sys.argv[1], sections=cli.SECTIONS)
     refusal = ""
 except cli.ConfigError as error:
     refusal = str(error)
-modules = "server/readiness", "certificates/revoked_by_cluster", "signals"
-has = [os.path.exists(f"{__path__[0]}/{name}.py") for name in modules]
-print(json.dumps([__version__, getattr(model, "VERSION", 1), *has, __path__[0], refusal]))
+print(json.dumps([VERSION, __path__[0], refusal]))
 """
-"""A script that prints the capabilities of an installation. It uses only APIs that every release has.
-
-It probes for features because version numbers are ambiguous: two releases are called 0.1.0.
-"""
+"""A script that describes an installation. The version comes first, as the rest may fail in an old release."""
+_OLDEST = (0, 8)
+"""The first two numbers of the oldest release that can run in a cluster with this one."""
 
 
 @dataclass(frozen=True)
 class Release:
-    """The version and capabilities of an installed release."""
+    """The version of an installed release, and the newest data format that it knows."""
 
     version: str
     format_max: int
-    notifies: bool
-    """Whether the release tells systemd when it is ready."""
-    revokes: bool
-    """Whether the release refuses certificates that were revoked with `coordctl cert revoke`."""
-    reloads: bool
-    """Whether SIGHUP makes a node of this release reload its certificates, instead of killing the node."""
 
 
 def examine(python: Path, settings: Path) -> Release:
@@ -67,14 +60,22 @@ def examine(python: Path, settings: Path) -> Release:
         raise ConfigError(
             f"can't run {python}: {error.strerror}; name a virtual environment with Coordinator"
         ) from None
+    version, _, answer = done.stdout.partition("\n")
+    if (numbers := re.match(r"(\d+)\.(\d+)", version)) and tuple(
+        map(int, numbers.groups())
+    ) < _OLDEST:
+        raise ConfigError(
+            f"{python} has version {version}, which can't run in a cluster with this version: "
+            f"name an environment with {_OLDEST[0]}.{_OLDEST[1]}.0 or later"
+        )
     if done.returncode:
         reason = done.stderr.strip().rpartition("\n")[2]
         raise ConfigError(f"{python} can't run Coordinator: {reason}")
-    version, format_max, notifies, revokes, reloads, package, refusal = json.loads(done.stdout)
+    format_max, package, refusal = json.loads(answer)
     check_visible(package)
     if refusal:
         raise ConfigError(f"version {version} refuses the settings: {refusal}; change them first")
-    return Release(version, format_max, notifies, revokes, reloads)
+    return Release(version, format_max)
 
 
 def check_visible(*paths: str) -> None:

@@ -41,12 +41,7 @@ FILES_MAX = 100
 _OF_NODE = re.compile(r"node-[A-Za-z0-9._-]+\.(pem|key)")
 _REJOIN = b"[Service]\nEnvironment=COORDINATOR_REJOIN=true\n"
 _HOLD = b"[Service]\nEnvironment=COORDINATOR_HOLD_FORMAT=true\n"
-_SILENT = b"# This version does not tell systemd when it is ready.\n[Service]\nType=exec\n"
 _RELOAD = b"[Service]\nExecReload=/bin/kill -HUP $MAINPID\nRestartForceExitStatus=SIGHUP\n"
-_NO_RELOAD = (
-    b"# SIGHUP would kill this version. It notices changed certificates by itself.\n"
-    b"[Service]\nExecReload=\nExecReload=/bin/true\n"
-)
 
 
 def _belongs(name: str) -> bool:
@@ -369,19 +364,12 @@ class Service:
                     f"the cluster has switched to format {used}, and this version {release.version} only knows "
                     f"{release.format_max}: to go back, restore an earlier backup with it"
                 )
-            if not release.revokes:
-                checks.check_revoked_in_files(settings)
             in_cluster = change.running and _prepare_restart(settings, allow_outage=allow_outage)
 
             change.put(file, programs.with_program(unit, program).encode(), 0o644)
             change.put(self._drop_in("hold"), _HOLD, 0o644)
-            if release.notifies:
-                change.remove(self._drop_in("silent"))
-            else:
-                change.put(self._drop_in("silent"), _SILENT, 0o644)
-            if not release.reloads:
-                change.put(self._drop_in("reload"), _NO_RELOAD, 0o644)
-            elif "\nExecReload=" in unit:
+            # An earlier release may have installed a unit that can't reload.
+            if "\nExecReload=" in unit:
                 change.remove(self._drop_in("reload"))
             else:
                 change.put(self._drop_in("reload"), _RELOAD, 0o644)
@@ -425,8 +413,7 @@ class Service:
             ) from None
 
     def _notifies(self) -> bool:
-        unit = _content(self.units_dir / UNIT).splitlines()
-        return b"Type=notify" in unit and not self._drop_in("silent").exists()
+        return b"Type=notify" in _content(self.units_dir / UNIT).splitlines()
 
     def _installed(self) -> Settings:
         if not (self.settings_dir / SETTINGS).exists():

@@ -450,12 +450,6 @@ async def test_only_the_right_to_the_agent_controls_it(consul, agent, monkeypatc
             assert (await agent.get("agent/monitor?loglevel=no", **header)).status == status
         assert (await agent.put("agent/reload", **operator)).status == 200
         assert (await agent.put("agent/maintenance?enable=true", **operator)).status == 403
-        # A node of an earlier release does not know the name of the right.
-        monkeypatch.setattr(hosts.protocol, "CONTROL", "other")
-        for header, status in (owner, 200), (viewer, 403):
-            assert (
-                await agent.put("agent/token/default", {"Token": ""}, **header)
-            ).status == status
 
 
 @pytest.mark.ci

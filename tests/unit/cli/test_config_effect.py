@@ -52,7 +52,7 @@ def run(monkeypatch, replies, *, wait, terminal=False):
         ([{"refusing": 3, "refused_before": 2}], 7, "2 programs were already"),
         ([{"taken": 1, "partial": True}], 8, "you may not read"),
         ([errors.PermissionDenied("denied")], 8, "effect is unknown: denied"),
-        ([errors.NotFound("no route")], 8, "older release"),
+        ([errors.NotFound("no route")], 8, "no route"),
         ([{"waiting": 1}, KeyboardInterrupt()], 130, "interrupted"),
     ],
 )

@@ -23,7 +23,7 @@ from coordinator_client import (
     KeyValue,
     TcpCheck,
 )
-from coordinator_client.errors import NotFound, RequestRefused
+from coordinator_client.errors import NotFound
 from coordinator_common.services.service_rules import portable_id
 from tests.support.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
@@ -45,24 +45,6 @@ def test_failed_services_come_first(coordctl: Coordctl, monkeypatch) -> None:
     assert lines[1:] == [f"pay 0 0 {text}", "web 0 0 down", "api 0 0"]
     assert coordctl.json("services")["dead"][0]["cause"] == "connection-lost"
     assert text in coordctl.run("services", "Pay", code=3).stderr
-
-
-def test_services_and_instances_on_an_older_node(coordctl: Coordctl, monkeypatch) -> None:
-    def refuse(*_):
-        raise RequestRefused("the node does not know this call", "OLD_VERSION")
-
-    monkeypatch.setattr(services, "ask", refuse)
-    client = coordctl.client
-    client.answers |= {"services": ("web",), "instances": (WEB,)}
-    assert coordctl.json("services") == {
-        "services": [{"name": "web", "instances": 1, "passing": 1}],
-        "dead": [],
-        "down": [],
-    }
-    _, row = coordctl.run("services", "web").stdout.splitlines()
-    assert row.split() == ["w-1", "10.0.0.1:80", "passing", "z", "a=1", "b=2"]
-    client.answers["instances"] = ()
-    assert coordctl.json("services", "web", code=3)["instances"] == []
 
 
 def test_it_says_why_the_last_instance_went(live, monkeypatch) -> None:

@@ -147,7 +147,7 @@ async def test_the_folders_record_that_a_cluster_is_new(tmp_path, notices, start
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("version", [1, VERSION - 1])
+@pytest.mark.parametrize("version", [VERSION - 1])
 async def test_nodes_are_ready_beside_an_older_release(
     tmp_path, notices, start, monkeypatch, version
 ):

@@ -9,7 +9,6 @@ from itertools import cycle
 import pytest
 
 from coordctl.subtrees import mover
-from coordctl.subtrees.sources import WRITE, Cluster
 from coordinator.errors import Status
 from coordinator.gateways.subtrees.gateway import SubtreeService
 from coordinator.schemas.prover import Prover
@@ -245,24 +244,16 @@ async def test_mv_changes_nothing_if_either_cluster_refuses(here, there):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("listed", [True, False])
 @pytest.mark.parametrize("command", ["cp", "mv", "mv away"])
-async def test_an_interrupted_run_prints_its_undo(here, there, monkeypatch, command, listed):
+async def test_an_interrupted_run_prints_its_undo(here, there, monkeypatch, command):
     monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
     await here.put("/a/1", "/a/2", "/a/3", "/a/4", "/b/1")
-    before, ask = here.keys(), Cluster.ask
-
-    def as_earlier_nodes(self, method, request):
-        reply = ask(self, method, request)
-        if method is WRITE:
-            reply.ClearField("revisions")
-        return reply
+    before = here.keys()
 
     async def interrupt(number):
         if number == 4:
             raise errors.Unavailable("interrupted")
 
-    monkeypatch.setattr(Cluster, "ask", ask if listed else as_earlier_nodes)
     before_writes(monkeypatch, interrupt)
     away = ["--to-endpoints", there.endpoint] * command.endswith("away")
     for words in undos(await here.ctl(command[:2], "/a/", "/b/", *away, code=5)):

@@ -5,7 +5,6 @@ from the moment at which it confirms the start of the watch until the subscripti
 """
 
 import contextlib
-import math
 import random
 import sys
 from collections.abc import Callable
@@ -60,13 +59,6 @@ The first refusal may be due to an outdated token, and the second to a stream th
 """
 REFUSED_PAUSE_S_MAX = 5.0
 """The longest pause before a watch with `on_error` tries again after a refusal."""
-SILENCE_S = 0.3
-"""How long a watch waits for a node to start it, before the watch asks the node which cluster it belongs to.
-
-The question is needed for older servers. They check the watch's cluster id only after they have reached the watch's
-revision, which in another cluster may take years. If the nodes report many clients, the watch does not ask, because a
-silent node is then far more likely to be busy than to belong to another cluster.
-"""
 
 
 class Watch(Opening):
@@ -96,8 +88,6 @@ class Watch(Opening):
         self._backoff = Backoff(len(connection.endpoints))
         self._timeout = PauseAwareTimeout(0.0, 0.0)
         """How long the node may still take to start the watch before another node is tried."""
-        self._ask_cluster_at_s = 0.0
-        """When to ask which cluster the node serves, if it has not started the watch by then."""
         self._last_failure: tuple[str, Failure] | None = None
         """The endpoint of the last stream that ended, and why it did."""
         self._login_number = 0
@@ -332,10 +322,8 @@ class Watch(Opening):
         timeout_s = deadline.left_s()
         starting = not self._cursor.created
         if starting:
-            now_s = io.now_s()
-            left_s = self._timeout.wait_s(subscription.flow.without(now_s))
-            wait_s = min(left_s, self._ask_cluster_at_s - now_s)
-            timeout_s = deadline.limit_s(max(0.0, wait_s))
+            left_s = self._timeout.wait_s(subscription.flow.without(io.now_s()))
+            timeout_s = deadline.limit_s(max(0.0, left_s))
         try:
             self._cursor.receive(await subscription.next(timeout_s))
             if not starting:
@@ -375,19 +363,12 @@ class Watch(Opening):
         return True
 
     async def _handle_timeout(self, subscription: Subscription, deadline: Deadline) -> bool:
-        """Leaves a node that is too slow to create the watch, or that serves another cluster."""
+        """Leaves a node that is too slow to create the watch."""
         now_s = subscription.flow.without(io.now_s())
         if not self._cursor.created and not self._timeout.wait_s(now_s):
             subscription.abandon()
             self._leave_node(subscription.endpoint, UNANSWERED)
             await self._hold_back(deadline)
-        elif not self._cursor.created and io.now_s() >= self._ask_cluster_at_s:
-            self._ask_cluster_at_s = math.inf
-            cluster_id = await subscription.find_cluster(self._connection)
-            if cluster_id not in (0, self._cursor.cluster_id):
-                message = f"{subscription.endpoint} serves another cluster, {cluster_id:x}"
-                other = OtherCluster(message, cluster_id)
-                return await self._change_cluster(subscription, other, deadline)
         return not deadline.passed
 
     async def _handle_denial(
@@ -508,8 +489,6 @@ class Watch(Opening):
             self._create_timeout_s + advice.extra_answer_s(arriving=True),
             subscription.flow.without(now_s),
         )
-        asks = self._cursor.cluster_id and not advice.expects_delays
-        self._ask_cluster_at_s = now_s + SILENCE_S if asks else math.inf
         return subscription
 
     async def _change_cluster(

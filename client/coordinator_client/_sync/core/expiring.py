@@ -52,20 +52,13 @@ def put_expiring(
             raise errors.Unavailable(f"nothing was written: {error}") from error
         request.session = session.id
         try:
-            reply = _put_with_previous(writes, request, deadline, timeout_s)
+            return writes.call(calls.PUT, request, left_to_write_s(deadline, timeout_s))
         except errors.SessionNotFound:
             signals.pass_on()
             continue  # The TTL, or the leader's wait for the first key, was over before the put arrived.
         except errors.RequestRefused:
             _close_if_unused(connection, session.id, metadata)
             raise
-        # If the key had a TTL before this put, close the session that was opened for that TTL. The leader does that
-        # too, unless it runs an earlier release.
-        if reply.prev_kv.session:
-            _close_if_unused(connection, reply.prev_kv.session, METADATA)
-        if not request.prev_kv:
-            reply.ClearField("prev_kv")
-        return reply
     raise errors.Unavailable(
         f"nothing was written: the put took longer than its TTL of {ttl_s} s, "
         "or than the cluster keeps a session that has no key yet"
@@ -77,23 +70,6 @@ def left_to_write_s(deadline: Deadline, timeout_s: float) -> float:
     if deadline.passed:
         raise errors.Unavailable(f"nothing was written within {timeout_s} s")
     return deadline.limit_s(timeout_s)
-
-
-def _put_with_previous(
-    writes: Writes, request: kv_pb2.PutRequest, deadline: Deadline, timeout_s: float
-) -> kv_pb2.PutResponse:
-    """Makes the put, and asks for the previous version of the key unless the user lacks the right to read it."""
-
-    def put(prev_kv: bool) -> kv_pb2.PutResponse:
-        sent = kv_pb2.PutRequest()
-        sent.CopyFrom(request)
-        sent.prev_kv = prev_kv
-        return writes.call(calls.PUT, sent, left_to_write_s(deadline, timeout_s))
-
-    if not (request.prev_kv or request.sequence):
-        with signals.suppress(errors.PermissionDenied):
-            return put(True)
-    return put(request.prev_kv)
 
 
 def _close_if_unused(connection: Connection, id: int, metadata: Mapping[str, str]) -> None:

@@ -8,7 +8,6 @@ watch: events, a part of a snapshot, or a progress report that tells which revis
 import itertools
 import math
 from collections.abc import Callable
-from typing import Protocol
 
 from coordinator_client._model.watch_cursor import Update, read_updates
 from coordinator_client._process import clock, signals
@@ -54,7 +53,7 @@ While the program runs, every stream shows a sign of life or is ended within thi
 _PROBE = watch_pb2.WatchRequest(
     create=watch_pb2.WatchCreate(watch_id=1 << 62, start_revision=-1, local=True, grouped=True)
 )
-"""The probe: a request for an invalid watch. Nodes of all releases refuse it at once, and keep the stream open."""
+"""The probe: a request for an invalid watch. A node refuses it at once, and keeps the stream open."""
 
 
 class Lagged(Exception):
@@ -62,21 +61,6 @@ class Lagged(Exception):
 
     Either the reader was too slow, or the client is moving to another node.
     """
-
-
-class Nodes(Protocol):
-    """The part of `Connection` that a stream uses."""
-
-    def find_cluster(self, endpoint: str) -> int:
-        """Returns the id of the cluster that an endpoint serves; 0 if unknown."""
-
-
-class _Question:
-    """One request for a node's cluster id, which several watches wait for. The id is 0 if unknown."""
-
-    def __init__(self) -> None:
-        self.answered = io.Flag()
-        self.cluster_id = 0
 
 
 class Subscription:
@@ -122,10 +106,6 @@ class Subscription:
         create.watch_id = self._watch_id
         create.grouped = True
         self._stream.send(watch_pb2.WatchRequest(create=create))
-
-    def find_cluster(self, nodes: Nodes) -> int:
-        """Returns which cluster the node serves. The watches of a stream share the answer."""
-        return self._stream.find_cluster(nodes)
 
     def request_progress(self) -> None:
         """Asks the node which revision it has reached."""
@@ -241,7 +221,6 @@ class WatchStream:
 
         It starts only with the first subscription. Otherwise a stream that fails at once would have no watch to notify.
         """
-        self._question: _Question | None = None
         stream.needs_pings = False
         stream.intercept = self._receive
 
@@ -280,27 +259,6 @@ class WatchStream:
         if member_id == self._member_id and now_s - self._heard_s < VOUCHED_S_MAX:
             self.interrupted(now_s)
             self._alive_s, self._flowed_s = now_s, self.flow.seconds
-
-    @io.shielded
-    def find_cluster(self, nodes: Nodes) -> int:
-        """Returns which cluster the node serves.
-
-        Watches that ask at the same time share one call, because a call for each watch would make a busy node much
-        busier.
-        """
-        with self._mutex:
-            question = self._question
-            if asks := question is None or question.answered.is_set():
-                question = self._question = _Question()
-        assert question is not None
-        if not asks:
-            question.answered.wait()
-            return question.cluster_id
-        try:
-            question.cluster_id = nodes.find_cluster(self.endpoint)
-        finally:
-            question.answered.set()
-        return question.cluster_id
 
     def move(self) -> None:
         """Ends the stream, so that its watches continue on the client's current endpoint."""

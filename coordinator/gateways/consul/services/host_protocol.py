@@ -55,7 +55,7 @@ PARTIAL = "X-Coordinator-Partial"
 CONTROL, LOG = "\0control", "\0log"
 """Special names in a RIGHTS request, which ask whether the caller may control the agent or read its log.
 
-The answer is WRITE for yes, and READ for no. Older nodes don't know these names, and answer NONE.
+The answer is WRITE for yes, and READ for no.
 """
 MARK, LIFETIME = "\0mark", "\0lifetime"
 """Special names in a RIGHTS request, which ask about the caller's token.

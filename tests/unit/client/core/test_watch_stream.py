@@ -295,22 +295,6 @@ async def test_streams_that_fail_together_take_turns_to_end_their_watches() -> N
         assert ended <= before + 1
 
 
-async def test_the_watches_of_a_stream_share_the_question_for_the_cluster() -> None:
-    stream = watch_stream.WatchStream(
-        mock.Mock(flow=UNKNOWN), mock.Mock(), ReconnectAdvice(), lambda: None, 1.0
-    )
-    asked = []
-
-    async def find(endpoint: str) -> int:
-        asked.append(endpoint)
-        await asyncio.sleep(0)
-        return len(asked)
-
-    nodes = mock.Mock(find_cluster=find)
-    assert await asyncio.gather(*(stream.find_cluster(nodes) for _ in range(3))) == [1, 1, 1]
-    assert await stream.find_cluster(nodes) == 2
-
-
 @pytest.mark.parametrize(
     ("spread_ms", "watches", "wait_s"),
     [(300, 16, 0.3), (300, 100, 15), (5000, 100, 20), (0, 100, 0)],

@@ -14,9 +14,6 @@ from coordinator.node.messages import (
     ChannelQuestion,
     ChannelReport,
     Delivered,
-    Progress,
-    Published,
-    decode_message,
     encode_message,
 )
 from coordinator.settings.core import Limits
@@ -84,68 +81,6 @@ async def test_the_messages_of_a_publisher_keep_their_order() -> None:
             assert set(await asyncio.gather(*futures)) == {3}
         for client in clients:
             assert [(channel, payload) for channel, payload, _ in client.received] == sent
-
-
-async def test_a_member_without_shard_channels_only_gets_the_others() -> None:
-    async with Bus() as bus:
-        sent = []
-
-        def tap(origin: int, member: int, payload: bytes) -> bool:
-            message = decode_message(payload)
-            if isinstance(message, Published) and member == 2:
-                # Decode the messages as a member without shard channels does.
-                for run in message.runs:
-                    sent.append(msgspec.msgpack.decode(run, type=tuple[bytes, list[bytes]]))
-            if isinstance(message, Progress) and origin == 2:
-                old = msgspec.structs.replace(message, messages_version=2)
-                bus.nodes[member - 1].message_received(origin, encode_message(old))
-                return False
-            return True
-
-        bus.tap = tap
-        for node in (bus.nodes[0], bus.nodes[2]):
-            node.peer_changed(2, False)  # The node forgets which version member 2 has reported.
-        Client(bus.nodes[1], b"news")
-        Client(bus.nodes[2]).subscriber.subscribe(b"news", sharded=True)
-        # The first time, the versions are not known yet.
-        for _ in range(2):
-            published = [bus.nodes[0].publish(b"news", b"s", sharded=True)]
-            published.append(bus.nodes[0].publish(b"news", b"c"))
-            async with asyncio.timeout(exchange.ANSWER_TIMEOUT_S / 2):
-                assert await asyncio.gather(*published) == [1, 1]
-            assert set(await bus.nodes[2].channels(ChannelQuestion(sharded=True), 1)) == {1, 3}
-        assert sent == [(b"news", [b"c"])] * 2
-
-
-async def test_a_member_of_an_earlier_release_gets_no_new_messages() -> None:
-    async with Bus() as bus:
-        sent = []
-
-        def tap(origin: int, member: int, payload: bytes) -> bool:
-            message = decode_message(payload)
-            if member == 2:
-                sent.append(type(message))
-            if isinstance(message, Progress) and origin == 2:
-                # The reply as the first release encodes it.
-                old = encode_message(Progress(message.number, message.applied_index))
-                bus.nodes[member - 1].message_received(origin, b"\x93" + old[1:5])
-                return False
-            return True
-
-        bus.tap = tap
-        bus.nodes[0].peer_changed(2, False)  # The node forgets which version member 2 has reported.
-        client = Client(bus.nodes[2], b"news")
-        assert await publish(bus.nodes[0], b"news", b"1") == [1]
-        assert await publish(bus.nodes[0], b"news", b"2") == [1]
-        assert len(client.received) == 2
-        assert not {Published, ChannelQuestion} & set(sent)
-        assert set(await bus.nodes[0].channels(ChannelQuestion(), 1)) == {1, 3}
-        # After its upgrade, the member connects again.
-        bus.tap = lambda *_: True
-        bus.nodes[0].peer_changed(2, False)
-        bus.reconnect(1, 2)
-        Client(bus.nodes[1], b"news")
-        assert await publish(bus.nodes[0], b"news", b"3") == [2]
 
 
 async def test_a_silent_member_delays_publishers_only_once(
@@ -456,3 +391,9 @@ async def test_a_burst_cuts_off_only_who_reads_nothing_and_that_client_can_retur
         assert stuck.subscriber.failure and len(prompt.received) == 300
         Client(node, b"news")
         assert await publish(node, b"news", b"") == [2]
+
+
+async def test_a_member_reports_the_version_without_which_0_8_0_sends_it_no_messages() -> None:
+    async with Bus() as bus:
+        reply = msgspec.msgpack.decode(encode_message(bus.nodes[0]._health.polls.own()))
+        assert reply[5] >= 3

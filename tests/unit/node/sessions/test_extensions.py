@@ -5,11 +5,9 @@ import itertools
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 
 from coordinator.node.health import load
-from coordinator.node.messages import Progress, decode_message, encode_message
 from coordinator.node.sessions.disruptions import GREETING_S
 from coordinator.node.sessions.extensions import UNSURE_S_MAX
 from coordinator.state.commands import SessionOpen
@@ -203,20 +201,6 @@ async def test_elections_do_not_renew_an_extension(bus: Bus) -> None:
         bus.elect(leader)
     assert ended.done()
     assert TTL_S + WINDOW_S < ended.result() < 2 * TTL_S + WINDOW_S + 1
-
-
-async def test_the_overloads_of_an_earlier_release_count(bus: Bus) -> None:
-    def downgrade(origin: int, member: int, payload: bytes) -> bool:
-        if not isinstance(reply := decode_message(payload), Progress):
-            return True
-        old = msgspec.msgpack.encode(msgspec.msgpack.decode(encode_message(reply))[:9])
-        asyncio.get_running_loop().call_soon(bus.nodes[member - 1].message_received, origin, old)
-        return False
-
-    bus.tap = downgrade
-    await renew(bus, 1)
-    queues(bus, 1)
-    assert await lifetime_s(bus) == POSTPONED
 
 
 async def findings(bus: Bus) -> list[tuple[str, str, str]]:

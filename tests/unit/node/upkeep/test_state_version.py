@@ -111,16 +111,6 @@ async def test_the_origins_of_its_members_decide_whether_a_cluster_is_new(
         assert versions(bus) == {version} and not bus.nodes[0].founding
 
 
-async def test_an_earlier_release_holds_its_data_in_the_first_format() -> None:
-    bus = Bus(version=1, holding="c", origins={"c": ""})
-    bus.cut.add((1, 3))
-    async with bus:
-        await put(bus.nodes[0])
-        bus.cut.clear()
-        await asyncio.sleep(3)
-        assert versions(bus) == {1} and not bus.nodes[0].founding
-
-
 async def test_a_leader_does_not_take_its_cluster_for_new_before_it_has_replayed_the_log() -> None:
     bus = Bus(version=2, holding="abc")
     bus.behind = {1}

@@ -73,7 +73,6 @@ def token(*ids: str) -> dict:
         ({"acl/token/self": 401}, True, True),
         ({"acl/token/self": 404, "acl/list": 401}, True, True),
         (token(MANAGEMENT), True, True),
-        ({"acl/list": 501, "acl/tokens": []}, True, True),
         ({"acl/list": 501}, False, True),
         ({}, False, True),
         ({"acl/token/self": 404}, False, True),

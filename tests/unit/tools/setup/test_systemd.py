@@ -263,9 +263,7 @@ def test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change
 ):
     (python := machine.top / "old/bin/python").parent.mkdir(parents=True)
     python.touch()
-    release = SimpleNamespace(
-        version="0.1.0", format_max=2, notifies=False, revokes=False, reloads=False
-    )
+    release = SimpleNamespace(version="0.8.0", format_max=2)
     monkeypatch.setattr(programs, "examine", lambda *_: release)
     monkeypatch.setattr(programs, "HIDDEN_FROM_SERVICE", ())
 
@@ -275,18 +273,12 @@ def test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change
     with pytest.raises(ConfigError, match="has switched to format 3"):
         machine.service.switch(python, allow_outage=False)
     release.format_max = 3
-    remember(machine.top / "data", {"AB-0123456789abcdef": ""})
-    with pytest.raises(ConfigError, match="would accept 1 revoked certificates, such as AB"):
-        machine.service.switch(python, allow_outage=False)
-    machine.append("etc/ca.pem", machine.revoke(0xAB))
     machine.service.switch(python, allow_outage=False)
     machine.edit()
     machine.install(force=True)
-    assert all(text in unit() for text in (bytes(python), b"Type=exec", b"HOLD_FORMAT=true"))
-    assert b"ExecReload=\nExecReload=/bin/true" in unit()
-    release.notifies = release.reloads = True
+    assert all(text in unit() for text in (bytes(python), b"HOLD_FORMAT=true"))
     machine.service.switch(Path(sys.executable), allow_outage=False)
-    assert bytes(python) not in unit() and b"Type=exec" not in unit()
+    assert bytes(python) not in unit()
     assert unit().count(b"ExecReload=") == 1
 
     # The unit of an earlier release can't reload.
@@ -301,14 +293,21 @@ def test_an_installation_says_what_it_knows_and_which_settings_it_refuses(tmp_pa
     monkeypatch.setattr(programs, "HIDDEN_FROM_SERVICE", ())
     (file := tmp_path / "coordinator.toml").write_text("hold_format = true")
     found = programs.examine(Path(sys.executable), file)
-    assert found == programs.Release(
-        __version__, VERSION, notifies=True, revokes=True, reloads=True
-    )
+    assert found == programs.Release(__version__, VERSION)
     file.write_text("of_the_future = true")
     with pytest.raises(
         ConfigError, match="refuses the settings: there is no setting of_the_future"
     ):
         programs.examine(Path(sys.executable), file)
+
+
+def test_a_release_that_is_too_old_is_refused_by_its_version(tmp_path, monkeypatch):
+    (tmp_path / "coordinator").mkdir()
+    (tmp_path / "coordinator/__init__.py").write_text('__version__ = "0.7.0"')
+    (tmp_path / "coordinator/cli.py").write_text("raise ImportError")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    with pytest.raises(ConfigError, match=r"has version 0\.7\.0.* with 0\.8\.0 or later"):
+        programs.examine(Path(sys.executable), tmp_path / "coordinator.toml")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can run a program as another user")
