@@ -596,8 +596,8 @@ class Settings(Section):
     grpc_host: str = choice(
         ("front", "grpcio"),
         "Which gRPC server implementation to run (not a host name). `grpcio` is the server of Google's library. "
-        "`front` is Coordinator's own HTTP/2 server, which needs a fraction of the CPU time of `grpcio`. Only "
-        "`front` also answers HTTP on the client port, and identifies users by their client certificates.",
+        "`front` is Coordinator's own HTTP/2 server, which needs a fraction of the CPU time of `grpcio`. "
+        "docs/operate/networks.md#the-grpcio-server lists the limits of `grpcio`.",
     )
     http_address: str = address(
         "An additional address for HTTP, besides the client port. It serves the HTTP API, etcd's JSON gateway, "
