@@ -1,11 +1,9 @@
 """Lets a user see and change quotas and see usage, within that user's rights. All APIs use this module."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -15,9 +13,10 @@ from coordinator.audit.log import Record
 from coordinator.catalog.writing import writes
 from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.net.rpc import CLIENT
-from coordinator.node.interface import UncheckedNode
+from coordinator.node.interface import Node, UncheckedNode
 from coordinator.node.serving.requests import check_key_size
 from coordinator.shares import quotas
+from coordinator.state.accounts import Rights
 from coordinator.state.commands import Compare, DeleteRange, Put, Range, Selector, Txn
 from coordinator.state.model import DELETED, SYSTEM
 from coordinator.state.results import DeleteResult
@@ -25,9 +24,6 @@ from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common import quota_keys
 from coordinator_common.quota_keys import PrefixQuota, UserQuota
-
-if TYPE_CHECKING:
-    from coordinator.access.user_node import UserNode
 
 USERS_MAX = 10_000
 """The maximum number of users in one usage report."""
@@ -56,13 +52,24 @@ class Usage(NamedTuple):
     connections: int = 0
 
 
+class CheckedNode(Node, Protocol):
+    """The node as one user sees it, with the checks that quotas need. `UserNode` implements it."""
+
+    @property
+    def rights(self) -> Rights: ...
+
+    def require_user(self) -> None: ...
+
+    def require_root(self) -> None: ...
+
+
 class UserQuotas:
     """The quotas as one user may see and change them. All methods raise RequestError.
 
     A quota is identified by either `prefix` or `user`; the other argument must be empty.
     """
 
-    def __init__(self, node: UncheckedNode, user: UserNode, record: Record) -> None:
+    def __init__(self, node: UncheckedNode, user: CheckedNode, record: Record) -> None:
         self._shares = node.shares
         self._watches = node.watch_pool
         self._user = user

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from coordinator.gateways.zookeeper import words
 from coordinator.gateways.zookeeper.connection import Connection
 from coordinator.gateways.zookeeper.instances import list_instances
 from coordinator.gateways.zookeeper.metrics import ZooKeeperMetrics
@@ -14,7 +15,7 @@ from coordinator.state.model import SYSTEM
 def setup(host: Host) -> None:
     """Serves ZooKeeper's clients."""
     system, settings = host.acting_as(SYSTEM), host.settings.of(ZooKeeperSettings)
-    service = Service(system.node, settings, host.logins, host.measures)
+    service = Service(system.node, settings, host.logins, host.measures, words.answer)
     host.tcp(
         "zookeeper_address",
         partial(Connection, service),

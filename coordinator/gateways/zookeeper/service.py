@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 
 import structlog
@@ -10,7 +11,7 @@ import structlog
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.zookeeper import identities, jaas, membership, service_parents, words
+from coordinator.gateways.zookeeper import identities, jaas, membership, service_parents
 from coordinator.gateways.zookeeper.client import SUPER, Client
 from coordinator.gateways.zookeeper.connection import Connection
 from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Error, Op, Refusal
@@ -57,13 +58,22 @@ class Service:
     """The state that all ZooKeeper connections of one node share."""
 
     def __init__(
-        self, node: UserNode, settings: ZooKeeperSettings, logins: Logins, measures: Measures
+        self,
+        node: UserNode,
+        settings: ZooKeeperSettings,
+        logins: Logins,
+        measures: Measures,
+        answer: Callable[[Service, str, Caller], str],
     ) -> None:
-        """`node` acts as the system user, which has all rights. Raises ConfigError."""
+        """Raises ConfigError.
+
+        `node` acts as the system user, which has all rights. `answer` answers the four-letter commands.
+        """
         self.node: UserNode = node
         self.settings = settings
         self.measures = measures
         self._logins = logins
+        self._answer = answer
         self.frame_bytes_max, self.frame_setting = min(
             (settings.zookeeper_request_size_bytes_max, "zookeeper_request_size_bytes_max"),
             (node.limits.request_size_bytes_max, "request_size_bytes_max"),
@@ -161,7 +171,7 @@ class Service:
 
     def answer_word(self, word: bytes, caller: Caller) -> bytes:
         """Returns the answer to one of ZooKeeper's four-letter commands, such as `ruok`."""
-        return words.answer(self, word.decode(), caller).encode()
+        return self._answer(self, word.decode(), caller).encode()
 
     def flush_soon(self, connection: Connection) -> None:
         """Flushes a connection after this turn of the event loop, so that its events are written together."""

@@ -1,27 +1,22 @@
 """Answers ZooKeeper's four-letter commands, such as `ruok`, in the formats that monitoring tools parse."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import resource
 import time
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
 
 from coordinator import __version__
 from coordinator.consensus.interface import Role
 from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper import membership
+from coordinator.gateways.zookeeper.connection import Connection
 from coordinator.gateways.zookeeper.protocol import COMPATIBLE_VERSION, Op
+from coordinator.gateways.zookeeper.service import Service
 from coordinator.metrics.measures import Histogram
 from coordinator.naming import split_address
 from coordinator.plugins.interface import Caller
-
-if TYPE_CHECKING:
-    from coordinator.gateways.zookeeper.connection import Connection
-    from coordinator.gateways.zookeeper.service import Service
 
 # Tools expect a build date. There is none, so the date is a placeholder.
 VERSION = f"{COMPATIBLE_VERSION}-coordinator-{__version__}, built on 01/01/1970 00:00 UTC"
