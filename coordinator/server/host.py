@@ -82,6 +82,13 @@ class NodeHost:
             if gateway.settings is not None
             for setting in declared(gateway.settings)
         }
+        self._purposes = {
+            setting.name: gateway.name
+            for gateway in gateways
+            if gateway.settings is not None
+            for setting in declared(gateway.settings)
+        }
+        """The name of the gateway that declares each setting. Messages about a port name the gateway of its address."""
         self._tasks = Supervisor(self.node)
         self._hold = CloneHold(access.node_of(SYSTEM))
         self._reaches_out = False
@@ -106,7 +113,7 @@ class NodeHost:
             self._add_tcp(HTTP_ADDRESS, endpoint, tls=False)
         for gateway in gateways:
             if gateway.is_on(settings):
-                self._purpose, self._reaches_out = gateway.name, gateway.reaches_out
+                self._reaches_out = gateway.reaches_out
                 gateway.load()(self)
 
     # --- for gateways ---------------------------------------------------------------------------------
@@ -141,7 +148,15 @@ class NodeHost:
         most, freshness = self._limit(limit), self.node.freshness
         closed = freshness.is_behind if last_state else freshness.is_stale
         endpoint = TcpEndpoint(
-            self._purpose, where, serve, most, limit, refusal, log_in, drain, closed=closed
+            self._purposes[address],
+            where,
+            serve,
+            most,
+            limit,
+            refusal,
+            log_in,
+            drain,
+            closed=closed,
         )
         self._add_tcp(address, endpoint, tls=tls)
         if address in self._tcp:
@@ -167,7 +182,7 @@ class NodeHost:
             raise ValueError(f"{address} must be declared with tls=False, as datagrams have no TLS")
         if where:
             self._udp[address] = UdpPort(
-                self._purpose, where, make, self.node.freshness.is_behind, refusal
+                self._purposes[address], where, make, self.node.freshness.is_behind, refusal
             )
 
     def http(
@@ -183,7 +198,7 @@ class NodeHost:
         if address not in self._http:
             where, tls = self._address(address)
             server = self._http[address] = self._http_server(self._limit(limit), limit)
-            self._add_tcp(address, server.endpoint(self._purpose, where), tls=tls)
+            self._add_tcp(address, server.endpoint(self._purposes[address], where), tls=tls)
         return HttpSite(self._http[address], errors, token_of, asks_for_stale)
 
     def _http_server(self, connections_max: int, setting: str) -> HttpServer:
