@@ -3,7 +3,6 @@
 import asyncio
 import math
 import random
-import struct
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -12,6 +11,7 @@ from operator import countOf, itemgetter
 
 import structlog
 
+from coordinator.agent.dns_config import DnsConfig
 from coordinator.agent.host import AgentHost
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import ANONYMOUS, PROMPT_S, Reply
@@ -28,19 +28,18 @@ from coordinator.gateways.consul.services.host_protocol import (
 from coordinator.gateways.dns.forwarding import Address, Forwarder
 from coordinator.gateways.dns.messages import (
     MESSAGE_SIZE_BYTES_MAX,
-    STALE_ANSWER,
     ServerInfo,
     code_of,
+    marked_stale,
     read_answer,
+    with_flags,
     write_answer,
 )
 from coordinator.gateways.dns.names import Labels, read_domain
 from coordinator.gateways.dns.queries import (
-    AA,
     HEADER,
     NOERROR,
     NXDOMAIN,
-    OPT,
     RA,
     SERVFAIL,
     TC,
@@ -71,10 +70,52 @@ LOG_PERIOD_S = 60.0
 _INFO = ServerInfo(DnsSettings().dns_udp_size_bytes_max)
 _WHOLE, _SHORTENED = "whole", "shortened"
 _USUAL_DOMAIN = (b"consul",)
-_EMPTY_OPTIONS = struct.Struct(">BH6xH")
 _HINT = "set acl.tokens.dns to a token with the policy builtin/dns, or let the user dns discover the services"
 
 log = structlog.get_logger()
+
+
+class _Cache:
+    """The cluster's last answers, which the agent gives when it gets no new one."""
+
+    def __init__(self, config: DnsConfig) -> None:
+        self._config = config
+        self.clear()
+
+    def clear(self) -> None:
+        self._answers: LastAnswers[bytes] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+
+    def put(self, answer: bytes, query: Query, stream: bool) -> None:
+        """Caches an answer. An answer that was shortened for UDP does not replace the complete answer."""
+        _, flags, _, count, _, _ = HEADER.unpack_from(answer)
+        limited = not (stream or query.edns) and 0 < self._config.udp_answer_limit <= count
+        forms: list[str | int] = [_WHOLE]
+        if flags & TC or limited:
+            forms = [_room(query, stream), _SHORTENED] if count else []
+        for form in forms:
+            self._answers.put((query.labels, query.type, form), answer, len(answer))
+
+    def get(self, query: Query, stream: bool, age_s_max: float) -> bytes | None:
+        """Returns the newest cached answer that is complete or was shortened to this query's size limit.
+
+        Falls back to an answer that was shortened to another size.
+        """
+        *suitable, shortened = (
+            self._answers.get((query.labels, query.type, form), age_s_max)
+            for form in (_WHOLE, _room(query, stream), _SHORTENED)
+        )
+        found = min(filter(None, suitable), key=itemgetter(1), default=shortened)
+        return None if found is None else found[0]
+
+    def adapted(self, last: bytes, query: Query, stream: bool) -> bytes:
+        """Adapts the cached answer `last` to the header flags, EDNS options and size limit of `query`."""
+        answer, limit = read_answer(query, last), self._config.udp_answer_limit
+        if not (stream or query.edns) and 0 < limit < len(answer.records):
+            start = random.randint(0, len(answer.records) - limit)
+            some = answer.records[start : start + limit]
+            answer = replace(answer, records=some, more=bool(self._config.enable_truncate))
+        room = _room(query, stream)
+        return marked_stale(write_answer(query, answer, _INFO, room), query, room)
 
 
 class Answers(Forwarder):
@@ -92,7 +133,7 @@ class Answers(Forwarder):
         self._domain = read_domain(host.options.domain)
         named = filter(None, (host.options.domain, host.options.alt_domain))
         self._domains = sorted(map(read_domain, named), key=len, reverse=True)
-        self._remembered: LastAnswers[bytes] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+        self._cache = _Cache(config)
         self._lookups: dict[asyncio.Task[bytes | None], Labels] = {}
         self._token = ""
         """The token with which the cached answers were fetched."""
@@ -109,7 +150,7 @@ class Answers(Forwarder):
             answer = await self._ask_cluster(query, packet, stream, own)
             if own or not self._resolvers or (answer is not None and code_of(answer) == NOERROR):
                 hidden = TC if self._config.enable_truncate is False else 0
-                return answer and _with_flags(answer, RA if self._resolvers else 0, hidden)
+                return answer and with_flags(answer, RA if self._resolvers else 0, hidden)
         return await super().ask(query, packet, stream=stream)
 
     async def close(self) -> None:
@@ -133,7 +174,8 @@ class Answers(Forwarder):
         self, query: Query, packet: bytes, stream: bool, own: Labels
     ) -> bytes | None:
         if (token := self._host.token_of_caller(self._host.tokens["dns"])) != self._token:
-            self._token, self._remembered = token, LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+            self._token = token
+            self._cache.clear()
         known, answer = self._last(query, stream) is not None, None
         if not (known and self._host.nodes.down) and self._has_room(query.labels):
             lookup = asyncio.create_task(self._look_up(query, packet, stream, own))
@@ -147,7 +189,7 @@ class Answers(Forwarder):
         if (last := self._last(query, stream)) is None:
             return answer
         self._warn("DNS gives a cached answer for lack of a new one", name=_name(query))
-        return self._rewritten(last, query, stream)
+        return self._cache.adapted(last, query, stream)
 
     def _has_room(self, name: Labels) -> bool:
         free = LOOKUPS_MAX - len(self._lookups)
@@ -173,10 +215,10 @@ class Answers(Forwarder):
         except ConsulError as error:
             if error.code == 403:
                 self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
-                self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+                self._cache.clear()
             return None
         if wishes and FOLLOWED not in reply.headers:
-            hint = "upgrade the nodes, and give them a dns_consul_domain"
+            hint = "give the nodes a dns_consul_domain"
             self._warn("a node ignores dns_config and the agent's domains", hint=hint)
         if code_of(answer) == NXDOMAIN and PARTIAL in reply.headers:
             name = _name(query)
@@ -184,40 +226,15 @@ class Answers(Forwarder):
         # A stale node's answer has an unknown age, so it is not cached if the down policy limits how long rights hold.
         may_age = STALE not in reply.headers or trust_s(self._host) == math.inf
         if code_of(answer) in (NOERROR, NXDOMAIN) and token == self._token and may_age:
-            self._remember(answer, query, stream)
-        return _marked(answer, query, stream) if STALE in reply.headers else answer
-
-    def _remember(self, answer: bytes, query: Query, stream: bool) -> None:
-        """Caches an answer. An answer that was shortened for UDP does not replace the complete answer."""
-        _, flags, _, count, _, _ = HEADER.unpack_from(answer)
-        limited = not (stream or query.edns) and 0 < self._config.udp_answer_limit <= count
-        forms: list[str | int] = [_WHOLE]
-        if flags & TC or limited:
-            forms = [_room(query, stream), _SHORTENED] if count else []
-        for form in forms:
-            self._remembered.put((query.labels, query.type, form), answer, len(answer))
+            self._cache.put(answer, query, stream)
+        return (
+            marked_stale(answer, query, _room(query, stream)) if STALE in reply.headers else answer
+        )
 
     def _last(self, query: Query, stream: bool) -> bytes | None:
-        """Returns the newest cached answer that is complete or was shortened to this query's size limit.
-
-        Falls back to an answer that was shortened to another size.
-        """
+        """Returns the cached answer to a query, unless it is too old for the settings or for the token's rights."""
         age_s_max = min(self._age_s_max, self._tokens.age_s_max(self._token))
-        *suitable, shortened = (
-            self._remembered.get((query.labels, query.type, form), age_s_max)
-            for form in (_WHOLE, _room(query, stream), _SHORTENED)
-        )
-        found = min(filter(None, suitable), key=itemgetter(1), default=shortened)
-        return None if found is None else found[0]
-
-    def _rewritten(self, last: bytes, query: Query, stream: bool) -> bytes:
-        """Adapts the cached answer `last` to the header flags, EDNS options and size limit of `query`."""
-        answer, limit = read_answer(query, last), self._config.udp_answer_limit
-        if not (stream or query.edns) and 0 < limit < len(answer.records):
-            start = random.randint(0, len(answer.records) - limit)
-            some = answer.records[start : start + limit]
-            answer = replace(answer, records=some, more=bool(self._config.enable_truncate))
-        return _marked(write_answer(query, answer, _INFO, _room(query, stream)), query, stream)
+        return self._cache.get(query, stream, age_s_max)
 
     async def _find(self, packet: bytes, parameters: str) -> Reply:
         """Returns a node's reply to a query.
@@ -247,7 +264,7 @@ class Answers(Forwarder):
                 await self._tokens.follow(token)
                 return reply
             if token not in self._refused:
-                self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+                self._cache.clear()
             self._refused = {token: now + REFUSED_S}
             if token != ANONYMOUS:
                 reason = reply.body.decode(errors="replace")
@@ -267,16 +284,3 @@ def _name(query: Query) -> str:
 
 def _room(query: Query, stream: bool) -> int:
     return MESSAGE_SIZE_BYTES_MAX if stream else min(query.udp_size, _INFO.udp_size)
-
-
-def _with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:
-    flags = int.from_bytes(answer[2:4]) & ~remove | add
-    return answer[:2] + flags.to_bytes(2) + answer[4:]
-
-
-def _marked(answer: bytes, query: Query, stream: bool) -> bytes:
-    """Marks an answer as stale: clears the authoritative flag, and adds an Extended DNS Error if there is room."""
-    marked = answer[:-2] + STALE_ANSWER
-    ends_with_options = _EMPTY_OPTIONS.unpack(answer[-_EMPTY_OPTIONS.size :]) == (0, OPT, 0)
-    fits = query.edns and ends_with_options and len(marked) <= _room(query, stream)
-    return _with_flags(marked if fits else answer, remove=AA)

@@ -34,6 +34,7 @@ _ANNOUNCED_SIZE_BYTES_MAX = 1_232
 """The largest UDP payload size that an answer's OPT record announces. This size crosses networks unfragmented."""
 _CONTENT_SIZE = struct.Struct(">8xH")
 _OPTIONS = struct.Struct(">BHHIH")
+_EMPTY_OPTIONS = struct.Struct(">BH6xH")
 STALE_ANSWER = struct.pack(">4H", 6, 15, 2, 3)
 """The bytes that end a stale answer's OPT record: the options' length, and Extended DNS Error 3 (RFC 8914)."""
 
@@ -204,3 +205,17 @@ def _add_addresses(message: Message, taken: Sequence[tuple[int, Record]]) -> Non
             known.add(key)
             if not message.add(3, name + record.extra):
                 return
+
+
+def with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:
+    """Returns an encoded answer with other flags in its header."""
+    flags = int.from_bytes(answer[2:4]) & ~remove | add
+    return answer[:2] + flags.to_bytes(2) + answer[4:]
+
+
+def marked_stale(answer: bytes, query: Query, size_bytes_max: int) -> bytes:
+    """Marks an answer as stale: clears the authoritative flag, and adds an Extended DNS Error if there is room."""
+    marked = answer[:-2] + STALE_ANSWER
+    ends_with_options = _EMPTY_OPTIONS.unpack(answer[-_EMPTY_OPTIONS.size :]) == (0, OPT, 0)
+    fits = query.edns and ends_with_options and len(marked) <= size_bytes_max
+    return with_flags(marked if fits else answer, remove=AA)
