@@ -13,8 +13,11 @@ from coordinator_common.printing import visible
 from coordinator_common.standard_streams import drop_output
 
 
-class LossyStream(io.TextIOBase):
-    """The output of the log. If it can't be written, because its reader is gone or the disk is full, lines are lost."""
+class LossyStream:
+    """The output of the log. If it can't be written, because its reader is gone or the disk is full, lines are lost.
+
+    It is no subclass of `io.IOBase`, whose finalizer would call `flush` after Python has cleared this module.
+    """
 
     def __init__(self, file: TextIO) -> None:
         self._file = file

@@ -59,3 +59,11 @@ def test_a_log_without_a_reader_is_no_error():
     )
     os.close(writer)
     assert (done.returncode, done.stdout) == (0, "goes on\n")
+
+
+def test_a_log_that_outlives_its_module_ends_without_an_error():
+    # Python clears the modules that are still in use at its exit, the earliest import last.
+    keep = "import os, sys; sys.kept = logs, os; os.kept = logs.LossyStream(sys.stderr)"
+    program = PROGRAM.format(form="json") + keep
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=30)
+    assert done.returncode == 0 and all(map(json.loads, done.stderr.splitlines()))
