@@ -357,6 +357,8 @@ def test_the_pins_fit_the_requirements() -> None:
     ):
         found = dict(re.findall(r"^(\S+)==(\S+)", (pins.FOLDER / file).read_text(), re.MULTILINE))
         for each in map(Requirement, wanted):
+            if each.marker and not each.marker.evaluate():
+                continue
             version = found.get(canonicalize_name(each.name))
             if version is None or version not in each.specifier:
                 complaints.append(f"tests/pins/{file}: lacks {each}; run `make pins`")
