@@ -104,14 +104,12 @@ class Site:
 
     def start(self, kind: str, name: str, *arguments: str, **variables: str) -> Program:
         """Starts an example program. `name` is `service`, `caller` or `config`."""
-        folder = self._folder / kind
         if kind == "go":
-            self._build(folder, "go", "build", "-buildvcs=false", "-o", f"{folder}/", "./...")
-            command = [str(folder / name)]
+            command = [str(self._built_by_go() / name)]
         elif kind == "java":
-            sources = [path.name for path in (EXAMPLES / kind).glob("*.java")]
-            self._build(folder, "javac", "-d", str(folder), *sources)
-            command = ["java", "-XX:TieredStopAtLevel=1", "-cp", str(folder), name.capitalize()]
+            need("javac")
+            source = EXAMPLES / kind / f"{name.capitalize()}.java"
+            command = ["java", "-XX:TieredStopAtLevel=1", str(source)]
         else:
             need("node")
             command = ["node", str(EXAMPLES / kind / f"{name}.js")]
@@ -121,10 +119,13 @@ class Site:
         program = Program([*command, *arguments], self._variables | variables)
         return self._stack.enter_context(contextlib.closing(program))
 
-    def _build(self, folder: Path, *command: str) -> None:
-        need(command[0])
+    def _built_by_go(self) -> Path:
+        need("go")
+        folder = self._folder / "go"
         if not folder.exists():
-            subprocess.run(command, cwd=EXAMPLES / folder.name, check=True, timeout=300)
+            command = ["go", "build", "-buildvcs=false", "-o", f"{folder}/", "./..."]
+            subprocess.run(command, cwd=EXAMPLES / "go", check=True, timeout=300)
+        return folder
 
 
 class Greeting(BaseHTTPRequestHandler):
@@ -294,6 +295,17 @@ def test_a_program_ends_if_it_is_refused_and_hears_of_a_takeover(site: Site, kin
     first.close()
     site.client.deregister("web", "a")
     second.expect_text("removed")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("site", ["secure"], indirect=True)
+def test_the_grpc_example_checks_the_address_in_a_certificate(site: Site) -> None:
+    """It overrides the server's name for an IP address, which must not turn this check off."""
+    port = site.cluster.endpoints[0].rpartition(":")[2]
+    # This is another spelling of 127.0.0.1, and the certificate does not have it.
+    caller = site.start("grpc", "caller", COORDINATOR_ENDPOINTS=f"[::ffff:127.0.0.1]:{port}")
+    caller.expect_text("is not in the cert's list")
+    assert not caller.lists()
 
 
 @pytest.mark.parametrize("site", ["secure"], indirect=True)
