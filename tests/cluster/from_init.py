@@ -33,7 +33,7 @@ class FromInit(Cluster):
         self._folder, self._settings = folder, settings
         self.admin = folder / "setup" / "admin"
         hosts = [f"127.0.1.{number}" for number in range(1, nodes + 1)]
-        aliases = "--alias=127.0.0.1", "--alias=localhost"
+        aliases = "--alias=127.0.0.1", "--alias=localhost", "--alias=coordinator.example.com"
         _run(coordinator, "init", f"--dir={self.admin.parent}", *aliases, *hosts)
         self._probe = Probe(self.tls())
 

@@ -12,6 +12,8 @@ import pytest
 
 from coordinator_client.testing.nodes import Nodes
 from tests.clients.packages import go, npm, python_with
+from tests.cluster.from_init import from_init
+from tests.support import manual
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
@@ -85,6 +87,19 @@ def test_etcd3_of_npm(nodes: Nodes) -> None:
     # Node searches for packages next to the program.
     program = shutil.copy(PROGRAMS / "program_npm.js", folder)
     expect(run(nodes, ["node", str(program), ",".join(nodes.endpoints)]))
+
+
+def test_etcd3_of_npm_uses_tls_to_ip_addresses_as_the_manual_says(tmp_path: Path) -> None:
+    program = npm("etcd3", name="npm") / "secure_npm.js"
+    lines = manual.section("reference/logins.md", "Node.js").splitlines()
+    options = "".join(line for line in lines if line.startswith("    "))
+    source = (PROGRAMS / program.name).read_text()
+    program.write_text(source.replace("/* the manual's options */", options))
+    with from_init(tmp_path) as cluster:
+        folder = cluster.add_user("shop", "--app shop")
+        command = ["node", program, ",".join(f"https://{each}" for each in cluster.endpoints)]
+        ran = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120)
+    assert ran.stdout == "hello\n", ran.stderr
 
 
 def test_etcd3_py(nodes: Nodes) -> None:
