@@ -7,7 +7,7 @@ import org.springframework.cloud.client.loadbalancer.LoadBalanced;
 import org.springframework.context.annotation.Bean;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
-import org.springframework.web.client.RestTemplate;
+import org.springframework.web.client.RestClient;
 
 /** A Spring service that only knows Eureka, and calls the Python service of stock.py, which says how to run both. */
 @SpringBootApplication
@@ -30,21 +30,21 @@ public class Orders {
 
     @Bean
     @LoadBalanced
-    RestTemplate restTemplate() {
-        return new RestTemplate();
+    RestClient.Builder balanced() {
+        return RestClient.builder();
     }
 
     @RestController
     static class Endpoints {
-        private final RestTemplate http;
+        private final RestClient http;
 
-        Endpoints(RestTemplate http) {
-            this.http = http;
+        Endpoints(RestClient.Builder balanced) {
+            http = balanced.build();
         }
 
         @GetMapping("/order")
         String order() {
-            return "Spring ordered 1 of " + http.getForObject("http://stock/apples", String.class);
+            return "Spring ordered 1 of " + http.get().uri("http://stock/apples").retrieve().body(String.class);
         }
     }
 }

@@ -1,6 +1,6 @@
 """A Python service and a Spring service call each other. One uses Coordinator's library, the other Eureka's client.
 
-    cd examples/eureka
+    cd examples/eureka    # needs Java 25 and Maven 3.10
     mvn --quiet dependency:copy-dependencies
     javac -cp 'target/dependency/*' -d target Orders.java
     java -cp 'target/dependency/*:target' orders.Orders &
