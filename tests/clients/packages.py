@@ -12,7 +12,7 @@ import pytest
 CACHE = Path(__file__).resolve().parents[2] / ".etcd-clients"
 PINS = CACHE.parent / "tests" / "pins"
 INSTALL_S = 900
-GO_CLIENT_VERSION = "v3.7.4"
+GO_CLIENT_VERSION = "v3.7.5"
 
 
 def install(*commands: list[str], into: Path) -> None:

@@ -17,8 +17,8 @@ PROTO = Path(__file__).resolve().parents[2] / "proto"
 FILES = sorted(path.relative_to(PROTO).as_posix() for path in PROTO.rglob("*.proto"))
 PUBLIC = [file for file in FILES if file.startswith("coordinator_client/")]
 GO_PLUGINS = (
-    "google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.10",
-    "google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.5.1",
+    "google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12",
+    "google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2",
 )
 LOAD = """
 const loader = require("@grpc/proto-loader");
@@ -40,7 +40,7 @@ def run(*command: str | Path, folder: Path) -> str:
 
 
 def protoc(*options: str, folder: Path) -> None:
-    program = conda("libprotobuf=6.31.1", name="protoc") / "protoc"
+    program = conda("libprotobuf=7.35.1", name="protoc") / "protoc"
     run(program, "--fatal_warnings", f"-I{PROTO}", *options, *PUBLIC, folder=folder)
 
 
@@ -74,7 +74,7 @@ def test_the_code_for_go_compiles(tmp_path: Path) -> None:
     install(
         *(["env", f"GOBIN={tools}", "go", "install", plugin] for plugin in GO_PLUGINS),
         ["go", "mod", "init", "program"],
-        ["go", "get", "google.golang.org/grpc@v1.76.0", "google.golang.org/protobuf@v1.36.10"],
+        ["go", "get", "google.golang.org/grpc@v1.86.0", "google.golang.org/protobuf@v1.36.12"],
         into=tools,
     )
     for name in ("go.mod", "go.sum"):

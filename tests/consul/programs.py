@@ -12,7 +12,7 @@ from tests.consul.balancer import balancer
 from tests.consul.conftest import api_of
 
 PROGRAMS = Path(__file__).parent / "clients"
-GO_CLIENT = "github.com/hashicorp/consul/api@v1.34.5"
+GO_CLIENT = "github.com/hashicorp/consul/api/v2@v2.0.0"
 
 
 def py_consul():

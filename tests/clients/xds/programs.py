@@ -40,7 +40,7 @@ def command_of(language: str) -> list[str]:
         folder = packages.npm("@grpc/grpc-js@1.14", "@grpc/grpc-js-xds@1.14", name="xds-js")
         return ["node", shutil.copy(HERE / "caller.js", folder)]
     if language == "go":
-        return [packages.go(HERE / "caller.go", "xds-go", "google.golang.org/grpc/xds@v1.83.2")]
+        return [packages.go(HERE / "caller.go", "xds-go", "google.golang.org/grpc/xds@v1.86.0")]
     if language == "java":
         return packages.java(HERE / "Caller.java", "xds-java")
     return [sys.executable, str(HERE / "caller.py")]

@@ -8,7 +8,7 @@
       <groupId>com.google.protobuf</groupId>
       <artifactId>protobuf-java</artifactId>
       <!-- Not older than protoc in test_protos.py. -->
-      <version>4.31.1</version>
+      <version>4.37.1</version>
     </dependency>
   </dependencies>
 </project>
