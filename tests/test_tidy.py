@@ -400,7 +400,8 @@ def test_packages_whose_private_names_are_used_have_an_upper_bound() -> None:
         "sortedcontainers": "_maxes _len",
     }
     of_python = (
-        "_exit _replace _asdict _fields _get_running_loop _is_owned _release_save _acquire_restore"
+        "_exit _replace _asdict _fields _get_running_loop _is_owned _release_save _acquire_restore "
+        "_PyParkingLot_AfterFork"
     )
     known = set(" ".join((of_python, *owners.values())).split())
     known.update(path.stem for tree in CLIENT_TREES for path in (ROOT / tree).rglob("_*"))

@@ -30,6 +30,13 @@ if "BUSY" in os.environ:
     threading.Thread(target=hold_the_gil, daemon=True).start()
 
 
+def wait_for_many_locks():
+    """Crashes if Python still lists the parent's threads as waiting, because the locks use every row of its table."""
+    for lock in [threading.Lock() for _ in range(1000)]:
+        with lock:
+            lock.acquire(timeout=0.000_01)
+
+
 def job():
     name = uuid.uuid4().hex
     (RESULTS / f"{os.getpid()}.worker").touch()
@@ -40,6 +47,7 @@ def job():
         began = time.monotonic()
         cache.wait_for_revision(client.put(f"{PREFIX}{name}/locked").revision, 30)
         tenure = began, time.monotonic(), lock.fence
+    wait_for_many_locks()
     seen = {
         "written": [each.key.decode() for each in written],
         "tenure": tenure,

@@ -58,9 +58,9 @@ def test_the_hook_for_uwsgi_keeps_that_of_the_program(monkeypatch):
 
 @pytest.mark.parametrize(
     ("master", "hooks", "warnings"),
-    [(True, None, 1), (True, b"False", 1), (True, True, 0), (True, b"true", 0), (False, None, 0)],
+    [(True, None, 1), (True, b"False", 1), (True, True, 0), (True, b"true", 0), (False, None, 1)],
 )
-def test_a_master_of_uwsgi_that_forks_unsafely_is_warned(
+def test_a_uwsgi_that_forks_unsafely_is_warned(
     blocking, monkeypatch, caplog, master, hooks, warnings
 ):
     options = {} if hooks is None else {"py-call-uwsgi-fork-hooks": hooks}
@@ -74,9 +74,10 @@ def test_a_master_of_uwsgi_that_forks_unsafely_is_warned(
         assert caplog.text.count("--lazy-apps") == warnings
 
 
-@pytest.mark.parametrize("option", ["master", "mule", "mules", "mount", uwsgi.HOOKS])
-def test_a_master_of_uwsgi_gets_fork_hooks_unless_they_do_harm(monkeypatch, caplog, option):
-    module = SimpleNamespace(has_threads=1, masterpid=os.getpid, opt={option: b"0"}, worker_id=int)
+@pytest.mark.parametrize("option", ["master", "processes", "mule", "mules", "mount", uwsgi.HOOKS])
+def test_uwsgi_gets_fork_hooks_unless_they_do_harm(monkeypatch, caplog, option):
+    master = int if option == "processes" else os.getpid
+    module = SimpleNamespace(has_threads=1, masterpid=master, opt={option: b"0"}, worker_id=int)
     calls = []
     program = SimpleNamespace(uwsgi_manage_opt=lambda *given: calls.append(given) or 1)
     monkeypatch.setitem(sys.modules, "uwsgi", module)
@@ -85,7 +86,8 @@ def test_a_master_of_uwsgi_gets_fork_hooks_unless_they_do_harm(monkeypatch, capl
     uwsgi._warn.cache_clear()
     uwsgi.note_thread()
     uwsgi.note_thread()
-    assert calls == ([(b"py-call-uwsgi-fork-hooks", None)] if option == "master" else [])
+    harmless = option in ("master", "processes")
+    assert calls == ([(b"py-call-uwsgi-fork-hooks", None)] if harmless else [])
     assert ("may hang" in caplog.text) == (not calls)
 
 
