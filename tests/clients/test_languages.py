@@ -104,11 +104,17 @@ class Site:
 
     def start(self, kind: str, name: str, *arguments: str, **variables: str) -> Program:
         """Starts an example program. `name` is `service`, `caller` or `config`."""
+        folder = self._folder / kind
         if kind == "go":
-            command = [str(self._built_by_go() / name)]
+            self._build(folder, "go", "build", "-buildvcs=false", "-o", f"{folder}/", "./...")
+            command = [str(folder / name)]
         elif kind == "java":
+            sources = [path.name for path in (EXAMPLES / kind).glob("*.java")]
+            self._build(folder, "javac", "-d", str(folder), *sources)
+            command = ["java", "-XX:TieredStopAtLevel=1", "-cp", str(folder), name.capitalize()]
+        elif kind == "java-source":
             need("javac")
-            source = EXAMPLES / kind / f"{name.capitalize()}.java"
+            source = EXAMPLES / "java" / f"{name.capitalize()}.java"
             command = ["java", "-XX:TieredStopAtLevel=1", str(source)]
         else:
             need("node")
@@ -119,13 +125,10 @@ class Site:
         program = Program([*command, *arguments], self._variables | variables)
         return self._stack.enter_context(contextlib.closing(program))
 
-    def _built_by_go(self) -> Path:
-        need("go")
-        folder = self._folder / "go"
+    def _build(self, folder: Path, *command: str) -> None:
+        need(command[0])
         if not folder.exists():
-            command = ["go", "build", "-buildvcs=false", "-o", f"{folder}/", "./..."]
-            subprocess.run(command, cwd=EXAMPLES / "go", check=True, timeout=300)
-        return folder
+            subprocess.run(command, cwd=EXAMPLES / folder.name, check=True, timeout=300)
 
 
 class Greeting(BaseHTTPRequestHandler):
@@ -295,6 +298,14 @@ def test_a_program_ends_if_it_is_refused_and_hears_of_a_takeover(site: Site, kin
     first.close()
     site.client.deregister("web", "a")
     second.expect_text("removed")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("site", ["plain"], indirect=True)
+def test_the_java_examples_run_from_their_source(site: Site) -> None:
+    """The manual starts them like this. The other tests compile them first, which makes each start quicker."""
+    site.start("java-source", "service", "web-3").expect_text("registered")
+    site.start("java-source", "caller").expect_text("hello from web-3")
 
 
 @pytest.mark.full
