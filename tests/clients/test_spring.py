@@ -36,7 +36,6 @@ DOCUMENTS = {
 port: 1
 hosts: [a, b]
 empty: []
-nothing: {}
 missing: ~
 day: 2026-01-31
 list: [{a: 1, b: [x]}, {a: 2}]
@@ -44,6 +43,7 @@ logging.level: {org: INFO, org.web: DEBUG}
 numbers: [1e20, 1.5e-7, 010, 0x1F, 1:30, 1_000, 1.0, -.inf, 08, 1e3, +5]
 words: [yes, Off, 'on', "1", ~, nan, y, n]
 """,
+    "sections.yaml": "nothing: {}",
     "orders.yaml": r"""
 url: http://x:${port}/${missing-value:none}/${unknown}
 port: 2
@@ -184,6 +184,14 @@ def test_merged_documents_are_the_same(reference: str, ours: str, path: str) -> 
     expected, found = ask(reference + path), ask(ours + path)
     assert found[:2] == expected[:2]
     assert parsed(path, found[2]) == parsed(path, expected[2])
+
+
+def test_only_an_empty_mapping_is_left_out(reference: str, ours: str) -> None:
+    """The manual lists this difference."""
+    path = "/sections/default"
+    expected, found = (environment(ask(each + path)[2])[1] for each in (reference, ours))
+    assert expected.pop("nothing") == ""
+    assert found == expected
 
 
 @pytest.mark.parametrize("path", [*FILES, *FAILURES])

@@ -36,7 +36,10 @@ _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
 
 
 def _as_in_java(properties: Properties) -> dict[str, Leaf]:
-    """Converts properties to Spring's form: nulls and empty lists become "", and empty mappings are dropped."""
+    """Converts properties to Spring's form: nulls and empty lists become "", and empty mappings are dropped.
+
+    Spring Boot 4.2 has "" for an empty mapping, too, but a program on Boot 3 that binds it to a map would not start.
+    """
     return {
         name: "" if value is None or value == [] else value
         for name, value in properties.items()
