@@ -53,8 +53,9 @@ done
 mkdir root/bin root/source
 cp "$(command -v micromamba)" root/bin
 tar -xf "$1" -C root/source
-exec chroot . env -u MAMBA_ROOT_PREFIX -C /root/source HOME=/root TMPDIR=/tmp PATH=/root/bin:/usr/sbin:/usr/bin \\
-    PIP_BUILD_CONSTRAINT=/root/source/deploy/constraints.txt bash -euc "$2"
+export HOME=/root TMPDIR=/tmp
+exec chroot . env -u MAMBA_ROOT_PREFIX -C ~/source PATH=$HOME/bin:/usr/sbin:/usr/bin \\
+    PIP_BUILD_CONSTRAINT=$HOME/source/deploy/constraints.txt bash -euc "$2"
 """
 """Runs the script $2 on the future disk, with this machine's network, in the source from the archive $1.
 

@@ -235,10 +235,10 @@ def test_a_python_that_the_service_cannot_read_changes_nothing(guest):
         new_machine 1
         coordinator init --dir hidden 10.0.0.1
         {N1} 'set -e
-            mkdir /home/python
-            mount --bind {PYTHON} /home/python
+            mkdir /var/tmp/python
+            mount --bind {PYTHON} /var/tmp/python
             for kind in symlinks copies; do
-                /home/python/bin/python3 -m venv --without-pip --$kind /opt/$kind
+                /var/tmp/python/bin/python3 -m venv --without-pip --$kind /opt/$kind
                 rm -r /opt/$kind/lib
                 ln -s {CURRENT}/lib /opt/$kind
             done'
@@ -247,7 +247,7 @@ def test_a_python_that_the_service_cannot_read_changes_nothing(guest):
 
     def check_refused(command: str) -> None:
         for venv in ("/opt/symlinks", "/opt/copies"):
-            assert "may not read /home/python" in guest.run(command.format(venv), code=2)
+            assert "may not read /var/tmp/python" in guest.run(command.format(venv), code=2)
         for folder in (PYTHON, f"{CURRENT}/lib"):
             guest.run(f"{N1} chmod 700 {folder}")
             assert "with `umask 022`" in guest.run(command.format(CURRENT), code=2)
