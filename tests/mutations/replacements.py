@@ -8,7 +8,7 @@ MUTATIONS = [
         "state/describing",
         "if isinstance(command.change, c.Replacement):",
         "if False:",
-        "replacements during_an_upgrade",
+        "replacements during_an_upgrade_a_replacement_waits_until_it_is_finalized",
     ),
     of(
         "a-request-follows-its-token",
