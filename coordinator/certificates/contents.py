@@ -11,8 +11,8 @@ from coordinator.certificates.revocation import Revocations, parse_revocations
 from coordinator.certificates.validity import is_signed_by
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.chains import Authorities
-from coordinator_common.certificates.reloading import Certificates
-from coordinator_common.certificates.x509 import Certificate, Purpose, parse_pem
+from coordinator_common.certificates.reloading import Certificates, readable_authorities
+from coordinator_common.certificates.x509 import Certificate, Purpose, fault_of_pem, parse_pem
 
 SIGNATURES_CACHED_MAX = 256
 
@@ -30,7 +30,7 @@ class Contents:
         pair: tuple[bytes, bytes] | None = None,
         trust: tuple[bytes, Revocations] | None = None,
     ) -> None:
-        """Raises ConfigError if a file can't be read.
+        """Raises ConfigError if a file, or a certificate that a chain needs, can't be read.
 
         `pair` is used in place of the files of the certificate and the key, and `trust` in place of the CA file.
         """
@@ -43,6 +43,10 @@ class Contents:
             self.revocations = parse_revocations(self.authorities_pem, authorities)
         own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
         trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
+        # A certificate that is left out must not make its issuer pass for the node, or its subject for a trust anchor.
+        _check_readable(certificate, self.certificate_pem)
+        if trusted.rootless:
+            _check_readable(authorities, self.authorities_pem)
         # On the port for clients, verify each chain up to its root CA. If verification stopped at an intermediate CA,
         # the root's constraints would be ignored, and that CA could issue certificates for arbitrary users.
         if "client" not in purposes:
@@ -59,6 +63,12 @@ class Contents:
         if len(own) != 1 or len(chain) == 1:
             return b""
         return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in chain).encode()
+
+
+def _check_readable(file: Path | None, pem: bytes) -> None:
+    """Raises ConfigError if OpenSSL would use a certificate of a file that this node can't read."""
+    if fault_of_pem(pem) and (fault := fault_of_pem(readable_authorities(pem))):
+        raise ConfigError(f"{file}: {fault}; have it issued again")
 
 
 def _is_issued_by(

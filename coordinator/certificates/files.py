@@ -222,17 +222,13 @@ class Renewable[T]:
                 log.warning("new TLS connections will fail", file=file, reason=validity.fault)
         if ignored := ignored_content(contents):
             log.warning("a part of the file of authorities is ignored", reason=ignored)
-        for path, pem in (
-            (contents.certificate_file, contents.certificate_pem),
-            (contents.authorities_file, contents.authorities_pem),
-        ):
-            if fault := fault_of_pem(pem):
-                log.warning(
-                    "a certificate can't be read, so its expiry is not watched, and peers refuse it once they know "
-                    "any revocation: have it issued again",
-                    file=str(path),
-                    reason=fault,
-                )
+        if fault := fault_of_pem(contents.authorities_pem):
+            log.warning(
+                "an authority's certificate can't be read, so its expiry is not watched, and its users are refused "
+                "once any certificate is revoked: have it issued again",
+                file=str(contents.authorities_file),
+                reason=fault,
+            )
         if host := self._of_own.missing_host:
             log.warning(
                 "the certificate does not name this node's address, so clients that connect to it will refuse it: "

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from coordinator.certificates.admission import UNKNOWN, Revoked
+from coordinator.certificates.admission import UNKNOWN, UNREADABLE, Revoked
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
@@ -128,8 +128,9 @@ class Encryption:
         if new or self.has_revocations:
             reason = self._refusal_of_pem(pem, int(time.time()) if new else None)
         # A certificate whose CA can't be found is refused only if the TLS session was resumed. In a full handshake,
-        # grpcio has verified the CA.
-        if reason and (resumed or reason != UNKNOWN):
+        # grpcio has verified the CA. The same holds for an unreadable certificate, unless it may be a revoked one.
+        verified = reason == UNKNOWN or (reason == UNREADABLE and not self.has_revocations)
+        if reason and (resumed or not verified):
             report_refused_handshake(split_port(peer)[0], reason)
             return reason
         self._admitted[connection] = None
@@ -148,8 +149,8 @@ class Encryption:
             if len(self._refusals) >= CERTIFICATES_CACHED_MAX:
                 self._refusals.clear()
             shown = parse_pem(pem)
-            if self.has_revocations and len(shown) < pem.count(b"-----BEGIN"):
-                # An unreadable certificate may be a revoked one, so the whole chain is treated as unreadable.
+            if len(shown) < pem.count(b"-----BEGIN"):
+                # An unreadable certificate may be expired or revoked, so the whole chain is treated as unreadable.
                 shown = []
             self._refusals[key] = self._current.admission.refusal_of_shown(
                 shown, dates=second is not None

@@ -95,9 +95,8 @@ def load_library() -> None:
     with lazy.importing():
         import cryptography.x509  # noqa: F401  see above
 
-        "".encode(
-            "utf_16_be"
-        )  # The package loads this codec for the first name that is a BMPString.
+        # The package loads this codec for the first name that is a BMPString.
+        "".encode("utf_16_be")
 
 
 def parse(der: bytes) -> Certificate:

@@ -55,12 +55,43 @@ def test_a_certificate_that_expires_soon_is_logged_once_a_day(
     assert logged(started_s + 1) == []
 
 
-def test_a_certificate_that_only_openssl_reads_is_logged(tmp_path):
-    root = Issued("Root CA")
-    files = install(tmp_path, [Issued("n1", root)], root)
+def only_for_openssl():
+    """Returns a certificate in PEM that OpenSSL reads, but a node does not."""
     old = odd.name([odd.attribute(odd.COMMON_NAME, "café", odd.TELETEX)])
     der = odd.certificate(old, odd.key(0), old, odd.key(0), [odd.AUTHORITY])
-    files[2].write_text(files[2].read_text() + ssl.DER_cert_to_PEM_cert(der))
+    return ssl.DER_cert_to_PEM_cert(der).encode()
+
+
+@pytest.mark.parametrize(
+    ("file", "place"), [(0, 0), (0, 1), (2, 0), (2, 1)], ids=["leaf", "issuer", "root", "middle"]
+)
+def test_a_chain_with_an_unreadable_link_is_refused(tmp_path, file, place):
+    """Without that link, its neighbour would be taken for the node's certificate, or for a trust anchor."""
+    root = Issued("Root CA")
+    middle = Issued("Middle CA", root)
+    issuing = Issued("Issuing CA", middle)
+    own = Issued("n1", issuing)
+    files = install(tmp_path, [own, issuing], root, middle, issuing)
+    links = [each.pem for each in ((root, middle, issuing) if file else (own, issuing))]
+    links[place] = only_for_openssl()
+    files[file].write_bytes(b"".join(links))
+    with pytest.raises(
+        ConfigError, match=f"{files[file].name}: certificate {place + 1}.*issued again"
+    ):
+        Encryption(*files)
+
+
+def test_grpcio_judges_no_issuer_in_place_of_an_unreadable_certificate(tmp_path):
+    root = Issued("Root CA")
+    encryption = Encryption(*install(tmp_path, [Issued("n1", root)], root))
+    shown = only_for_openssl() + Issued("Issuing CA", root).pem
+    assert "can't be read" in encryption.refusal_of_call(shown, "host:1", resumed=True)
+
+
+def test_an_unreadable_root_that_no_listed_authority_needs_is_only_logged(tmp_path):
+    root = Issued("Root CA")
+    files = install(tmp_path, [Issued("n1", root)], root)
+    files[2].write_bytes(files[2].read_bytes() + only_for_openssl())
     with structlog.testing.capture_logs() as lines:
         Encryption(*files)
     (line,) = (each for each in lines if "have it issued again" in each["event"])
