@@ -203,10 +203,11 @@ class Admission:
     def _is_reissued(self, authority: Certificate) -> bool:
         """Returns whether the CA file has a replacement for the CA certificate `authority`.
 
-        The replacement must be valid, unrevoked and not older, and must have the same key and issuer.
+        The replacement must be a CA too, be valid, unrevoked and not older, and must have the same key and issuer.
         """
         return any(
-            each.is_version_of(authority)
+            each.is_authority
+            and each.is_version_of(authority)
             and each.issuer == authority.issuer
             and authority.begins_s <= each.begins_s
             and each.is_valid_at(time.time())

@@ -36,7 +36,7 @@ SERIALS = itertools.count(1 << 64)
 
 by_seeds = pytest.mark.parametrize(
     "seeds",
-    [range(8), pytest.param(range(SEED, SEED + 80), marks=pytest.mark.ci)],
+    [[*range(8), 520], pytest.param(range(SEED, SEED + 80), marks=pytest.mark.ci)],
     ids=["fixed", "new"],
 )
 
