@@ -19,5 +19,16 @@
       <artifactId>snappy-java</artifactId>
       <version>1.1.10.13</version>
     </dependency>
+    <!-- ZooKeeper needs these for TLS. -->
+    <dependency>
+      <groupId>io.netty</groupId>
+      <artifactId>netty-handler</artifactId>
+      <version>4.2.22.Final</version>
+    </dependency>
+    <dependency>
+      <groupId>io.netty</groupId>
+      <artifactId>netty-transport-native-epoll</artifactId>
+      <version>4.2.22.Final</version>
+    </dependency>
   </dependencies>
 </project>
