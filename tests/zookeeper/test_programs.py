@@ -148,7 +148,11 @@ def test_sasl_of_java(curator, tmp_path, monkeypatch):
     with contextlib.closing(Cluster(tmp_path / "cluster")) as cluster:
         cluster.start(1)
         commands = "create /a hidden sasl:ann:r\nget /a\nwhoami"
-        printed = shell(curator, cluster, commands, f"-Djava.security.auth.login.config={jaas}")
+        options = manual.spans(
+            manual.section("clients/zookeeper.md", "Protect znodes with ACLs and users"), "-D"
+        )
+        options.append(f"-Djava.security.auth.login.config={jaas}")
+        printed = shell(curator, cluster, commands, *options)
         assert "\nhidden\n" in printed and "sasl: ann" in printed, printed
         assert "Insufficient permission" in shell(curator, cluster, "get /a")
 
