@@ -11,7 +11,6 @@ import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
-from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 from urllib.parse import unquote_to_bytes
 
@@ -101,7 +100,7 @@ class Endpoint:
 
 
 def _replies_in(hint: Any) -> tuple[Any, ...]:
-    if get_origin(hint) in (Union, UnionType):
+    if get_origin(hint) is Union:
         return tuple(reply for one in get_args(hint) for reply in _replies_in(one))
     if get_origin(hint) is Reply:
         return get_args(hint)

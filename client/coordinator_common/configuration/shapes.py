@@ -8,14 +8,22 @@ import dataclasses
 import datetime
 import enum
 import ipaddress
-import types
 import typing
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property, lru_cache
 from pathlib import PurePath
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    TypeAliasType,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import msgspec
 
@@ -192,12 +200,12 @@ class _Types:
             return found
         if isinstance(hint, typing.NewType):
             return self.shape(hint.__supertype__)
-        if type(hint).__name__ == "TypeAliasType" and id(hint) not in self._aliases:
+        if isinstance(hint, TypeAliasType) and id(hint) not in self._aliases:
             self._aliases.add(id(hint))
             found = self.shape(hint.__value__)
             self._aliases.remove(id(hint))
             return found
-        if origin in (Union, types.UnionType):
+        if origin is Union:
             members = [each for each in arguments if each not in (type(None), msgspec.UnsetType)]
             found = union_of([self.shape(each) for each in members])
             found.optional |= type(None) in arguments
