@@ -3,8 +3,9 @@
 The system reuses pids. So each pid is stored together with the start time of its process. A running process counts as
 the stored one only if both its pid and its start time match.
 
-The reported start time can change when the clock is set, and release 0.8.0 has stored it in another form. So a
-process also counts as the same if its command line has this cluster's random `--cluster-token`.
+The start time is counted in clock ticks since the boot, as Linux reports it, so that release 0.8.0 recognises the nodes
+too. On other systems, it can change when the clock is set, and 0.8.0 has stored it in another form. So a process
+also counts as the same if its command line has this cluster's random `--cluster-token`.
 """
 
 import contextlib
@@ -100,7 +101,8 @@ def identity(pid: int) -> str:
         process = psutil.Process(pid)
         # A process whose main thread has exited keeps its ports and files open while it has other threads.
         if process.status() not in _EXITED or process.num_threads() > 1:
-            return str(process.create_time())
+            since_boot_s = process.create_time() - psutil.boot_time()
+            return str(round(since_boot_s * os.sysconf("SC_CLK_TCK")))
     return ""
 
 

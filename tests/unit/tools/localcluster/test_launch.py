@@ -2,6 +2,8 @@
 
 import os
 import signal
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -59,3 +61,9 @@ def test_a_node_whose_exit_code_nobody_collects_has_ended(cluster, node):
     node.kill()
     os.waitid(os.P_PID, node.pid, os.WEXITED | os.WNOWAIT)
     assert not launch.identity(node.pid) and not launch.is_paused(node.pid)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, 0.8.0 finds a node by its token")
+def test_release_0_8_0_recognises_the_stored_start_time(cluster, node):
+    fields = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
+    assert cluster.folder.launch.started["n1"] == fields[19]
