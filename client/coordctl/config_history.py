@@ -1,7 +1,8 @@
 """The commands `config history`, `config diff` and `config rollback`."""
 
+import os
 from collections.abc import Iterable, Iterator
-from itertools import groupby
+from itertools import groupby, pairwise
 
 import click
 
@@ -134,7 +135,24 @@ def diff(application: str, before: int, after: int, document: bytes | None) -> N
             printer.line(line)
 
 
-@click.command(short_help="Rolls an application's configuration back to a revision.")
+class _Rollback(click.Command):
+    """Refuses a document in `--key`, which names the private key for TLS.
+
+    The mistake is natural, and a second `--key` would hide it, so that all documents would be rolled back.
+    """
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        keys = [value for name, value in pairwise(args) if name == "--key"]
+        keys += [each.removeprefix("--key=") for each in args if each.startswith("--key=")]
+        if len(keys) > 1 or not all(map(os.path.exists, keys)):
+            raise click.UsageError(
+                "--key is the file with the private key of the client certificate: name a document with --document",
+                ctx,
+            )
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_Rollback, short_help="Rolls an application's configuration back to a revision.")
 @click.argument("application", type=arguments.text)
 @click.argument("revision", type=arguments.number)
 @_document_option

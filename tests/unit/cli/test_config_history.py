@@ -19,8 +19,19 @@ from tests.unit.state.workload import bundle
 DOCUMENT = "/config/orders/prod.yaml"
 
 
-def test_rollback_refuses_an_unclear_document(coordctl: Coordctl) -> None:
-    done = coordctl.run("config", "rollback", "orders", "5", "--document", "prod.yaml", code=2)
+@pytest.mark.parametrize(
+    "options",
+    [
+        ("--key", DOCUMENT),
+        ("--key", ""),
+        (f"--key={DOCUMENT}",),
+        ("--key", DOCUMENT, "--cert", "client.pem", "--key", "client.key"),
+        ("--cert", "client.pem", "--key=client.key", "--key", "prod.yaml"),
+        ("--document", "prod.yaml"),
+    ],
+)
+def test_rollback_refuses_an_unclear_document(coordctl: Coordctl, options) -> None:
+    done = coordctl.run("config", "rollback", "orders", "5", *options, code=2)
     assert "--document" in done.stderr
     assert coordctl.client.calls == []
 
