@@ -16,7 +16,7 @@ from coordinator_common import validation
 from coordinator_common.certificates import revoked
 from coordinator_common.certificates.chains import Authorities
 from coordinator_common.certificates.revoked import Identity, is_among
-from coordinator_common.certificates.x509 import parse_pem
+from coordinator_common.certificates.x509 import parse_pem, why_unreadable
 from coordinator_common.diagnosis.authorities import TRUSTING, files_of
 from coordinator_common.diagnosis.facts import ExaminedMember, Vitals
 
@@ -115,7 +115,7 @@ def _read(file: Path) -> tuple[Identity, bytes]:
     try:
         found = revoked.identify_pem(content)
     except ValueError:
-        raise errors.InvalidArgument(f"{file} is not a certificate in PEM") from None
+        raise errors.InvalidArgument(why_unreadable(file, content)) from None
     if found.is_authority:
         raise errors.InvalidArgument(
             f"{file} is that of an authority, which can only be replaced: see `coordinator certs replace-authority`"

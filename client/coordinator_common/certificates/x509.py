@@ -134,6 +134,13 @@ def fault_of_pem(content: bytes) -> str:
     return ""
 
 
+def why_unreadable(file: object, content: bytes) -> str:
+    """Returns the message for a file from which a command could not take a certificate."""
+    fault = fault_of_pem(content)
+    more = f" that can be read ({fault}): have it issued again" if fault else ""
+    return f"{file} is not a certificate in PEM{more}"
+
+
 def comparable(name: x509.Name) -> Name:
     """Returns a subject or an issuer in the form in which OpenSSL compares them."""
     found: list[tuple[str, str]] = []

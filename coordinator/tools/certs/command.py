@@ -26,6 +26,7 @@ from coordinator_common.printing import visible
 lazy from coordinator.tools.certs.authority import Described, Use, create_authority, describe, now
 lazy from coordinator.tools.certs.members import vitals_of_members
 lazy from coordinator.tools.certs.replacement import Replacement
+lazy from coordinator_common.certificates.x509 import why_unreadable
 lazy from coordinator_common.contexts import IN_FOLDER, implied_context
 
 DAYS_MAX = 36_500
@@ -237,7 +238,7 @@ def _describe(file: Path) -> Described:
     try:
         return describe(read_file(file))
     except ValueError:
-        raise ConfigError(f"{file} is not a certificate in PEM") from None
+        raise ConfigError(why_unreadable(file, read_file(file))) from None
 
 
 @certs.command("revoke", short_help="Adds certificates to a revocation list in a file.")

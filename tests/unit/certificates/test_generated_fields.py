@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 from coordinator_common.certificates import revoked
-from coordinator_common.certificates.x509 import fault_of_pem, parse, parse_pem
+from coordinator_common.certificates.x509 import fault_of_pem, parse, parse_pem, why_unreadable
 from tests.support import odd_certificates as odd
 from tests.support.odd_certificates import attribute, certificate, key, name, named, value
 
@@ -85,6 +85,8 @@ def test_a_certificate_that_only_openssl_reads_is_named(mistake):
     content = pem(plain()) + pem(plain(*extensions, subject=subject))
     assert len(parse_pem(content)) == 1 and not fault_of_pem(pem(plain()))
     assert fault_of_pem(content).startswith("certificate 2: it is not a certificate that follows")
+    assert "RFC 5280" in why_unreadable("a.pem", content)
+    assert why_unreadable("a.pem", b"text") == "a.pem is not a certificate in PEM"
 
 
 @pytest.mark.parametrize("serial", [1, 0xF, 0x80, 0xABC, 0xFF00, 1 << 63, (1 << 160) - 1])
