@@ -23,8 +23,9 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_common.certificates.revoked import serial_number
 from coordinator_common.empty_arguments import Effect, Folder, report_empty
 from coordinator_common.printing import visible
-lazy from coordinator.tools.certs.authority import Described, Use, create_authority, describe, now
-lazy from coordinator.tools.certs.members import vitals_of_members
+lazy from coordinator.tools.certs import authority as signing
+lazy from coordinator.tools.certs import members
+lazy from coordinator.tools.certs.authority import Described, Use, create_authority, describe
 lazy from coordinator.tools.certs.replacement import Replacement
 lazy from coordinator_common.certificates.x509 import why_unreadable
 lazy from coordinator_common.contexts import IN_FOLDER, implied_context
@@ -180,7 +181,7 @@ def show_command(paths: tuple[Path, ...]) -> None:
         for file in files:
             found = _describe(file)
             kind = found.use.name.lower() if found.use else "certificate"
-            left = found.expires - now()
+            left = found.expires - signing.now()
             validity = f"valid until {found.expires:%Y-%m-%d} ({left.days} days)"
             columns = (
                 str(file),
@@ -307,7 +308,7 @@ def replace_command(folder: Path, step: str, context: str | None, force: bool, d
         ):  # The call to the members reports a faulty file of contexts.
             if implied := chosen or implied_context():
                 report_empty("--context", f"the context {implied}", _effect_of_step({"step": step}))
-    replacement = Replacement(folder, dict if force else lambda: vitals_of_members(chosen))
+    replacement = Replacement(folder, dict if force else lambda: members.vitals_of_members(chosen))
     steps = {
         "trust": replacement.trust(),
         "switch": replacement.switch(days),
