@@ -1,4 +1,4 @@
-"""Parses addresses: `host:port`, `[IPv6]:port`, and URLs such as `https://host:port`."""
+"""Parses and writes addresses: `host:port`, `[IPv6]:port`, and URLs such as `https://host:port`."""
 
 import re
 
@@ -19,6 +19,16 @@ def host_in(address: str) -> str:
 def host_and_port(address: str) -> tuple[str, int]:
     """Returns host and port as a socket needs them. Raises ValueError if the port is not a number."""
     return host_in(address), int(split_port(address)[1])
+
+
+def bracketed(host: str) -> str:
+    """Returns a host as it stands in a URL or before a port: an IPv6 address is put in brackets."""
+    return f"[{host}]" if ":" in host else host
+
+
+def join_port(host: str, port: int) -> str:
+    """Returns `host:port`, or `[IPv6]:port`."""
+    return f"{bracketed(host)}:{port}"
 
 
 def name_for_tls(host: str) -> str:

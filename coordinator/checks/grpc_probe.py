@@ -12,6 +12,7 @@ from grpc_health.v1 import health_pb2
 
 from coordinator.checks.response_head import HEAD_BYTES_MAX
 from coordinator.net.outbound.resolver import EXHAUSTED, Address
+from coordinator_common.addresses import join_port
 from coordinator_common.grpc_channel import open_channel
 from coordinator_common.services.check_definitions import GrpcTarget
 
@@ -78,8 +79,7 @@ async def _ask(
 
     # Connect to the IP address that `Dialer` has allowed. The host name may resolve to a forbidden address by now.
     server = f"{'ipv6' if address.family == socket.AF_INET6 else 'ipv4'}:{address}"
-    host = f"[{target.host}]" if ":" in target.host else target.host
-    options = _options(f"{host}:{target.port}", timeout_s)
+    options = _options(join_port(target.host, target.port), timeout_s)
     if target.tls and target.server_name:
         options = _options(target.server_name, timeout_s)
         options.append(("grpc.ssl_target_name_override", target.server_name))

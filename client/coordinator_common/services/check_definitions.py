@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from coordinator_common.addresses import bracketed
 from coordinator_common.services.service_reader import ALIAS
 from coordinator_common.services.service_rules import ADDRESS_PATTERN, portable_id
 
@@ -68,7 +69,7 @@ class HttpTarget(msgspec.Struct, frozen=True):
     @property
     def authority(self) -> str:
         """The value of the header Host."""
-        host = f"[{self.host}]" if ":" in self.host else self.host
+        host = bracketed(self.host)
         return host if self.port == (443 if self.tls else 80) else f"{host}:{self.port}"
 
     def expects(self, code: int) -> bool:

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.interface import Services
 from coordinator.catalog.refreshes import PATH, Attempt
+from coordinator_common.addresses import bracketed
 from coordinator_common.configuration.reports import Version
 
 NO_KEYS = Version(0, 0)
@@ -56,7 +57,7 @@ def uses_eureka(instance: Instance) -> bool:
 
 def urls_of(instance: Instance) -> list[str]:
     """Returns the URLs to try for an instance's refresh, in order. They may be invalid."""
-    host = f"[{instance.address}]" if ":" in instance.address else instance.address
+    host = bracketed(instance.address)
     ports = [instance.ports.get("management", instance.port)]
     # Spring Cloud Netflix always announces this entry. It comes last because it knows nothing of mapped ports, so
     # another program may be listening there.

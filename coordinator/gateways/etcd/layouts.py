@@ -13,6 +13,7 @@ import msgspec
 
 from coordinator.catalog.conventions import weight_in, word_in
 from coordinator.catalog.writing.registration import Port, Registration
+from coordinator_common.addresses import join_port
 from coordinator_common.services.service_rules import WEIGHT_MAX, is_label
 
 SIZE_BYTES_MAX = 256 * 1024
@@ -59,8 +60,7 @@ def _address(service: str, id: str, value: bytes) -> Registration:
     # instance registers again. If the instance's id changed too, a state that an operator has set for the instance
     # would be lost.
     found = _split(value.decode())
-    host = f"[{found.host}]" if ":" in found.host else found.host
-    return _instance(service, f"{host}:{found.port}", [found], {})
+    return _instance(service, join_port(found.host, found.port), [found], {})
 
 
 def _endpoints(service: str, id: str, value: bytes) -> Registration:

@@ -24,6 +24,7 @@ from coordinator.node.channels.subscriber import Subscriber
 from coordinator.plugins.interface import Caller
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.addresses import join_port
 
 UNANSWERED_MAX = 1_000
 """The number of unanswered requests at which the connection stops reading further requests."""
@@ -84,10 +85,6 @@ class _Reply:
         """The encoded reply, or None if it is not known yet."""
 
 
-def _join(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 class Connection(asyncio.Protocol):
     """The connection of one Redis client."""
 
@@ -124,7 +121,7 @@ class Connection(asyncio.Protocol):
         self.name = b""
         self.protocol = 2
         self.database = 0
-        self.address = _join(caller.peer, caller.port)
+        self.address = join_port(caller.peer, caller.port)
         self.local_address = ""
         self.connected_at = self.active_at = self._loop.time()
         self.last_command = "NULL"
@@ -144,7 +141,7 @@ class Connection(asyncio.Protocol):
         # uvloop's transports are not subclasses of asyncio's.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=UNSENT_BYTES)
-        self.local_address = _join(*transport.get_extra_info("sockname", ("", 0))[:2])
+        self.local_address = join_port(*transport.get_extra_info("sockname", ("", 0))[:2])
         self._owner.clients[self] = None
 
     def data_received(self, data: bytes) -> None:

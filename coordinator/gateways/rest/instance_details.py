@@ -28,6 +28,7 @@ from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.values import ChangeRevision, ChangeTime, signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
+from coordinator_common.addresses import join_port
 from coordinator_common.services.check_definitions import HttpTarget, InvalidCheck, parse_check
 
 CHANGES_SHOWN = 50
@@ -222,8 +223,7 @@ def _probe(
     if isinstance(target, HttpTarget):
         scheme = "https" if target.tls else "http"
         return f"{scheme}://{target.authority}{target.path}", check.interval_s
-    host = f"[{target.host}]" if ":" in target.host else target.host
-    return f"{host}:{target.port}", check.interval_s
+    return join_port(target.host, target.port), check.interval_s
 
 
 def _change(

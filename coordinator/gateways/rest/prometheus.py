@@ -13,6 +13,7 @@ from coordinator.gateways.rest.subscribers import using
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.addresses import join_port
 
 LABEL_PREFIX = "__meta_coordinator_"
 
@@ -86,14 +87,13 @@ def _labels(instance: Instance) -> dict[str, str]:
 
 
 def _group(address: str, port: int, labels: dict[str, str]) -> bytes:
-    host = f"[{address}]" if ":" in address else address
     named = {
         # Replace invalid characters: an instance's fields may contain half of a surrogate pair, which UTF-8 can't
         # encode.
         LABEL_PREFIX + _UNFIT_IN_LABEL.sub("_", name): value.encode(errors="replace").decode()
         for name, value in labels.items()
     }
-    return msgspec.json.encode({"targets": [f"{host}:{port}"], "labels": named})
+    return msgspec.json.encode({"targets": [join_port(address, port)], "labels": named})
 
 
 ENDPOINTS = (

@@ -50,6 +50,7 @@ from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.addresses import join_port
 from coordinator_common.services.reregistration import is_final
 
 VALUES_COUNTED_MAX = 10_000
@@ -403,8 +404,7 @@ def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -
     pairs = [f"{name}={value}" for name, value in found.metadata.items()]
     if query.metadata and query.metadata not in (*found.metadata, *pairs):
         return False
-    host = f"[{found.address}]" if ":" in found.address else found.address
-    identity, endpoint = f"{found.full_id} {found.address}", f"{host}:{found.port}"
+    identity, endpoint = f"{found.full_id} {found.address}", join_port(found.address, found.port)
     if not finds(query.search, [identity], [endpoint.lower()]):
         return False
     author, _ = _signature(call.node.state.get(state_key(found.service, found.id)))

@@ -17,6 +17,7 @@ from coordinator.gateways.zookeeper.service import Service
 from coordinator.metrics.measures import Histogram
 from coordinator.naming import split_address
 from coordinator.plugins.interface import Caller
+from coordinator_common.addresses import join_port
 
 # Tools expect a build date. There is none, so the date is a placeholder.
 VERSION = f"{COMPATIBLE_VERSION}-coordinator-{__version__}, built on 01/01/1970 00:00 UTC"
@@ -100,8 +101,8 @@ def _client(connection: Connection, *, brief: bool) -> str:
             f",lresp={(connection.answered_at + offset_s) * 1000:.0f},llat={traffic.wait_s_last * 1000:.0f}"
             f",minlat={least},avglat={mean:.0f},maxlat={most}"
         )
-    host = f"[{client.caller.peer}]" if ":" in client.caller.peer else client.caller.peer
-    return f" /{host}:{client.caller.port}[{int(bool(client.session))}]({figures})"
+    address = join_port(client.caller.peer, client.caller.port)
+    return f" /{address}[{int(bool(client.session))}]({figures})"
 
 
 def _mntr(service: Service) -> str:

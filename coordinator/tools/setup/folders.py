@@ -25,6 +25,7 @@ from coordinator.tools.certs.folder import (
     CertificateFolder,
 )
 from coordinator.tools.setup.change import UNIT
+from coordinator_common.addresses import join_port
 from coordinator_common.files import private
 from coordinator_common.names import NAMES, NoAddress
 
@@ -49,7 +50,7 @@ class Machine:
 
     def address(self, port: int) -> str:
         """Returns `host:port`."""
-        return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+        return join_port(self.host, port)
 
     @property
     def families(self) -> set[int]:

@@ -13,6 +13,7 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import OwnCheck, full_id
 from coordinator.gateways.consul.services.requests import CatalogCheck, Check
 from coordinator.settings.core import Limits
+from coordinator_common.addresses import bracketed
 from coordinator_common.services.check_definitions import (
     COUNT_MAX,
     DAY_MS,
@@ -181,7 +182,7 @@ def _http(check: Check, origin: Origin) -> dict[str, Any]:
     for name, text in DEFAULT_HEADERS.items():
         if name.lower() not in named and len(headers) < HEADERS_MAX:
             headers[name] = text
-    authority = (f"[{host}]" if ":" in host else host) + (f":{url.port}" if url.port else "")
+    authority = bracketed(host) + (f":{url.port}" if url.port else "")
     path = quote(
         f"{url.path or '/'}?{url.query}" if url.query else url.path, safe=string.punctuation
     )
