@@ -13,6 +13,7 @@ import structlog
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import REPLACEMENT_STEPS, FatalError
+from coordinator.node.broadcast import send_to_others
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DigestReport, encode_message
 from coordinator.node.writes.internal_proposer import InternalProposer, Offer
@@ -95,10 +96,7 @@ class Integrity:
         self._undecided[index] = self._loop.time() + GRACE_S
         for forgotten in self._undecided.keys() - self._reports[self._member_id].keys():
             del self._undecided[forgotten]
-        report = encode_message(DigestReport(index, digest))
-        for peer in self._consensus.members:
-            if peer.id != self._member_id:
-                self._consensus.send(peer.id, report)
+        send_to_others(self._consensus, self._member_id, DigestReport(index, digest))
         self._judge(index)
 
     def received(self, member: int, message: DigestReport) -> None:

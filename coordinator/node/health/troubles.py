@@ -5,11 +5,12 @@ import asyncio
 import structlog
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.node.broadcast import send_to_others
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.starvation import Starvation
-from coordinator.node.messages import ProgressQuestion, encode_message
+from coordinator.node.messages import ProgressQuestion
 from coordinator.node.writes.space import Space
 from coordinator.settings.core import Timing
 from coordinator.thresholds import DISK_HANGS_ELECTIONS, FITTER_FACTOR, STARVED_WINDOW_S
@@ -83,10 +84,8 @@ class Troubles:
         if self.note(self._member_id, trouble or ""):
             # Tell the other members, so that they log the trouble, too. This member's log file may be on the failing
             # disk.
-            news = encode_message(self._progress.own(ProgressQuestion(0, vitals=True)))
-            for peer in self._consensus.members:
-                if peer.id != self._member_id:
-                    self._consensus.send(peer.id, news)
+            news = self._progress.own(ProgressQuestion(0, vitals=True))
+            send_to_others(self._consensus, self._member_id, news)
         if self._asking is None or self._asking.done():
             if trouble == "starved" and status.role is Role.LEADER:
                 self._asking = asyncio.create_task(self._resign())

@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.node.broadcast import send_to_others
 from coordinator.node.messages import ConnectionLost, encode_message
 from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.state.machine import StateMachine
@@ -115,10 +116,7 @@ class Attachments:
 
     def call_ended(self, session_id: int) -> None:
         """Tells all members, including this one, that a streaming call which kept a session alive has ended."""
-        payload = encode_message(ConnectionLost((), ended=(session_id,)))
-        for peer in self._consensus.members:
-            if peer.id != self._member_id:
-                self._consensus.send(peer.id, payload)
+        send_to_others(self._consensus, self._member_id, ConnectionLost((), ended=(session_id,)))
         self._announce_end(session_id)
 
     def _announce_end(self, session_id: int) -> None:

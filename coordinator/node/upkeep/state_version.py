@@ -11,6 +11,7 @@ import structlog
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import OutcomeUnknown, RequestError, Status
+from coordinator.node.broadcast import send_to_others
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.messages import (
     FOUNDER,
@@ -95,10 +96,7 @@ class StateVersion:
         self._next_at = self._loop.time() + (REPLY_S if finalizing else PERIOD_S)
         self._finalizing = finalizing
         self._known = {self._member_id: self._progress.own()}
-        question = encode_message(ProgressQuestion(0))
-        for peer in self._consensus.members:
-            if peer.id != self._member_id:
-                self._consensus.send(peer.id, question)
+        send_to_others(self._consensus, self._member_id, ProgressQuestion(0))
         self._decide()
 
     def answered(self, member: int, message: Progress) -> None:

@@ -15,6 +15,7 @@ import structlog
 
 from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError, Status
+from coordinator.node.broadcast import send_to_others
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DiskReport, encode_message
 from coordinator.settings.core import Limits
@@ -119,10 +120,7 @@ class Space:
             report_change = log.error if self._short else log.info
             report_change("disk space", short=self._short, free_bytes=free)
         if self._short or before or self._loop.time() < self._tell_until_s:
-            report = encode_message(DiskReport(self._short, free))
-            for peer in self._consensus.members:
-                if peer.id != self._member_id:
-                    self._consensus.send(peer.id, report)
+            send_to_others(self._consensus, self._member_id, DiskReport(self._short, free))
         self._decide()
 
     def peer_changed(self, member: int, connected: bool) -> None:
