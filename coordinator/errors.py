@@ -156,6 +156,13 @@ def partly_applied(error: RequestError) -> OutcomeUnknown:
     return OutcomeUnknown(f"the request was applied in part; send it again: {error.message}")
 
 
+def stopping() -> RequestError:
+    """Returns the error for calls that arrive while the member stops."""
+    return RequestError(
+        Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
+    )
+
+
 def unknown_command() -> RequestError:
     """Returns the internal error for a state machine command that has no validation rule or no permission rule."""
     return RequestError(

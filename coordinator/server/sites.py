@@ -15,11 +15,11 @@ from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.control import AccessControl
 from coordinator.access.identity import invalid_token
 from coordinator.access.stale_refusals import retryable_if_stale
-from coordinator.errors import RequestError, Status, invalid, too_many_bytes
+from coordinator.errors import RequestError, Status, invalid, stopping, too_many_bytes
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.progress import inflow_of, stall_timeout
-from coordinator.net.rpc import CLIENT, stopping
+from coordinator.net.rpc import CLIENT
 from coordinator.node.health.freshness import StaleWait
 from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
 from coordinator.server.callers import Client

@@ -15,7 +15,7 @@ from typing import Any, get_type_hints
 import msgspec
 from msgspec.msgpack import decode, encode
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, stopping
 from coordinator.signals import shielding_children
 from coordinator.work.fair_queue import FairQueue
 from coordinator.work.frames import Answer, Job, read_frame, write_frame
@@ -135,9 +135,7 @@ class Workers:
             # cost more than finishing the job.
             answer = await asyncio.shield(running)
         if self._closed:
-            raise RequestError(
-                Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
-            )
+            raise stopping()
         if answer is None:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,

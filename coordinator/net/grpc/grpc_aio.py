@@ -10,7 +10,7 @@ import structlog
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from coordinator.errors import INTERNAL_MESSAGE, ConfigError, RequestError, Status
+from coordinator.errors import INTERNAL_MESSAGE, ConfigError, RequestError, Status, stopping
 from coordinator.net.encryption import Encryption, is_revocation
 from coordinator.net.grpc.common import (
     KEEP_ALIVE_S,
@@ -23,7 +23,7 @@ from coordinator.net.grpc.common import (
     send_size_bytes_max,
     status_details,
 )
-from coordinator.net.rpc import Bidi, Message, Service, Unary, stopping
+from coordinator.net.rpc import Bidi, Message, Service, Unary
 from coordinator.settings.core import Limits
 
 SETTLE_S = 1.0

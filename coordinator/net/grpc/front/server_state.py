@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 import structlog
 
+from coordinator.errors import stopping
 from coordinator.net.grpc.common import (
     METADATA_SIZE_BYTES_MAX,
     receive_size_bytes_max,
@@ -19,7 +20,7 @@ from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.request_headers import routes_of
 from coordinator.net.grpc.front.responses import Refusal, status_of_error
 from coordinator.net.grpc.front.users import Users
-from coordinator.net.rpc import Service, stopping
+from coordinator.net.rpc import Service
 from coordinator.settings.core import MIB, Limits, Timing
 from coordinator.work.scheduler import current_scheduler
 from coordinator_common.http2.limits import Http2Limits, Rate
