@@ -29,7 +29,6 @@ from coordinator.state.commands import (
     RevokeRole,
 )
 from coordinator.state.model import Access, Permission
-from coordinator.state.results import Failure
 
 FROM_KEY = b"\0"
 
@@ -127,8 +126,7 @@ class AuthService:
 
     async def _change(self, call: Call, request: Any, change: AccountChange) -> Any:
         outcome = await self._node.propose(ChangeAccounts(change), self._deadline(call))
-        if isinstance(outcome.result, Failure):
-            raise errors.error(outcome.result)
+        errors.result_of(outcome)
         name = type(request).__name__.removesuffix("Request")
         response: type[Any] = getattr(pb, f"{name}Response")
         return response(header=render.header(self._node, outcome.revision))

@@ -31,7 +31,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import KeyValue, session_id
-from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
+from coordinator.state.results import Outcome, RangeResult, TxnResult
 from coordinator.state.view import with_prefix
 
 TTL_S = 60
@@ -84,8 +84,7 @@ def queue_prefix(name: bytes) -> bytes:
 async def propose(node: Node, write: Write, deadline: float) -> Outcome:
     """Proposes a write. Raises EtcdError, or the node's errors."""
     outcome = await node.propose(write, deadline)
-    if isinstance(outcome.result, Failure):
-        raise errors.error(outcome.result)
+    errors.result_of(outcome)
     return outcome
 
 

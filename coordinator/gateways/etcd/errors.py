@@ -7,7 +7,7 @@ etcd defines these errors in the package `rpctypes` of its client library. Our e
 from collections.abc import Callable
 
 from coordinator.errors import RequestError, Status
-from coordinator.state.results import Code, Failure
+from coordinator.state.results import Code, Failure, Outcome, Result
 
 _PREFIX = "etcdserver: "
 
@@ -186,6 +186,13 @@ _REASONS = {
     "AUTHENTICATION_OFF": _failed_precondition("authentication is not enabled"),
     "TOO_MANY_LOGINS": too_many_requests,
 }
+
+
+def result_of(outcome: Outcome) -> Result:
+    """Returns the result of a command. Raises EtcdError if it is a failure."""
+    if isinstance(outcome.result, Failure):
+        raise error(outcome.result)
+    return outcome.result
 
 
 def translate(error: RequestError) -> RequestError:

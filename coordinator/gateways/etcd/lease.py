@@ -75,8 +75,7 @@ class LeaseService:
         outcome = await self._node.propose(
             SessionClose(session_id(request.ID)), self._deadline(call)
         )
-        if isinstance(outcome.result, Failure):
-            raise errors.error(outcome.result)
+        errors.result_of(outcome)
         return pb.LeaseRevokeResponse(header=render.header(self._node, outcome.revision))
 
     async def keep_alive(
