@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from coordinator_client._model.values import Cause, EventBatch, KeyValue
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
+from coordinator_common.prefixes import prefix_end
 
 __all__ = ["CacheChange"]
 
@@ -139,8 +140,8 @@ class SortedKeys:
 
 def end_of_prefix(prefix: bytes) -> bytes | None:
     """Returns the first possible key after all keys with the prefix; None if there is none."""
-    cut = prefix.rstrip(b"\xff")
-    return cut[:-1] + bytes([cut[-1] + 1]) if cut else None
+    end = prefix_end(prefix)
+    return None if end == b"\0" else end
 
 
 class CacheChangeBuffer:
