@@ -27,7 +27,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.node.interface import Node
 from coordinator.state.commands import Selector
-from coordinator.state.model import Cause, KeyValue, author_and_time
+from coordinator.state.model import Batch, Cause, KeyValue, author_and_time
 from coordinator.state.past import Change
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
@@ -78,6 +78,12 @@ def _versions(node: Node, key: bytes, before: int = 0) -> Iterator[Change]:
     found = node.state.changes(Selector(key), before)
     assert not isinstance(found, Failure), "that is only for many keys"
     return found
+
+
+def batch_at(node: Node, revision: int) -> Batch | None:
+    """Returns the first changes in history from a revision on; None if there are none, or if they were compacted."""
+    found = node.state.batches(revision, 1)
+    return None if isinstance(found, Failure) or not found else found[0]
 
 
 def version_before(node: Node, key: bytes, revision: int) -> KeyValue | None:

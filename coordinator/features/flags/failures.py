@@ -35,10 +35,9 @@ from coordinator.catalog.health import ALIAS
 from coordinator.catalog.instances import DEFINITIONS, Instance, split_key
 from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.departures import fault_of
-from coordinator.catalog.reading.past import instance_at, version_before
+from coordinator.catalog.reading.past import batch_at, instance_at, version_before
 from coordinator.catalog.reading.subscriptions import Change
-from coordinator.state.model import SYSTEM, Batch, author_and_time
-from coordinator.state.results import Failure
+from coordinator.state.model import SYSTEM, author_and_time
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.services.reregistration import rank_of
 from coordinator_common.services.service_rules import HEALTHY, OPERATORS_STATUSES
@@ -148,12 +147,8 @@ class Failures:
         kv = version_before(self._node, definition_key(after.service, after.id), revision + 1)
         return rank if kv is not None and (rank := rank_of(kv)) < after.mod_revision else 0
 
-    def _batch(self, revision: int) -> Batch | None:
-        batches = self._node.state.batches(revision, 1)
-        return None if isinstance(batches, Failure) or not batches else batches[0]
-
     def _time_ms(self, revision: int) -> int:
-        batch = self._batch(revision)
+        batch = batch_at(self._node, revision)
         return 0 if batch is None else author_and_time(batch.stamp)[1]
 
     def knows(self, service: str, after_revision: int) -> bool:
@@ -167,7 +162,7 @@ class Failures:
         read = min(after_revisions.values())
         since_ms = node.clock.now_ms() - CRASH_MS
         read += bisect_right(range(read + 1, node.state.revision + 1), since_ms, key=self._time_ms)
-        while batch := self._batch(max(read, node.state.compacted_revision) + 1):
+        while batch := batch_at(node, max(read, node.state.compacted_revision) + 1):
             read = batch.revision
             for event in batch.events:
                 service, kind, id = split_key(event.key) or ("", "", "")

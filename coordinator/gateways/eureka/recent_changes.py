@@ -9,9 +9,9 @@ from collections import OrderedDict
 from typing import NamedTuple
 
 from coordinator.catalog.instances import DEFINITIONS, STATES, split_check_key, split_key
+from coordinator.catalog.reading.past import batch_at
 from coordinator.node.interface import Node
-from coordinator.state.model import Batch, Event, KeyValue
-from coordinator.state.results import Failure
+from coordinator.state.model import Event, KeyValue
 from coordinator.work.steps import TimeSlicer
 
 CHANGES_MAX = 20_000
@@ -57,7 +57,7 @@ class RecentChanges:
         self._skip_old(revision, since_ms, now_ms)
         slicer = TimeSlicer(self._node.user)
         while self._read < revision:
-            batch = self._batch(self._read + 1)
+            batch = batch_at(self._node, self._read + 1)
             if batch is None:
                 self._skip_compacted(now_ms)
                 continue
@@ -70,12 +70,8 @@ class RecentChanges:
         while self.changes and next(iter(self.changes.values())).time_ms < since_ms:
             self.changes.popitem(last=False)
 
-    def _batch(self, revision: int) -> Batch | None:
-        found = self._node.state.batches(revision, 1)
-        return None if isinstance(found, Failure) or not found else found[0]
-
     def _time_of(self, revision: int, default_ms: int) -> int:
-        batch = self._batch(revision)
+        batch = batch_at(self._node, revision)
         if batch is None or batch.stamp is None:
             return default_ms
         return self._node.state.time.counts_from_ms(batch.stamp.time_ms)
