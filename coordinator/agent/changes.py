@@ -15,9 +15,9 @@ from coordinator.catalog.instances import InstanceState
 from coordinator.gateways.consul.calls import BOOLEANS, reply
 from coordinator.gateways.consul.documents import decode
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.declared_checks import reported
+from coordinator.gateways.consul.services.declared_checks import reported, updated
 from coordinator.gateways.consul.services.requests import AgentService, Check, CheckUpdate
-from coordinator_common.services.service_rules import NOTE_SIZE_MAX, RESULTS
+from coordinator_common.services.service_rules import NOTE_SIZE_MAX
 
 
 class Changes:
@@ -98,9 +98,7 @@ class Changes:
 
     async def update(self, request: web.Request) -> web.Response:
         update = decode(CheckUpdate, await request.read())
-        if update.status not in RESULTS:
-            raise ConsulError(400, f"Invalid check status: '{update.status[:100]}'")
-        return await self._report(request, reported(update.status, update.output))
+        return await self._report(request, updated(update))
 
     async def report(self, status: str, request: web.Request) -> web.Response:
         return await self._report(request, reported(status, request.query.get("note", "")))

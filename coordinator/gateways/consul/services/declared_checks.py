@@ -11,7 +11,7 @@ from coordinator.catalog.instances import InstanceState
 from coordinator.gateways.consul.callers import is_loopback
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import OwnCheck, full_id
-from coordinator.gateways.consul.services.requests import CatalogCheck, Check
+from coordinator.gateways.consul.services.requests import CatalogCheck, Check, CheckUpdate
 from coordinator.settings.core import Limits
 from coordinator_common.addresses import bracketed
 from coordinator_common.services.check_definitions import (
@@ -81,6 +81,13 @@ def reported(status: str, output: str) -> InstanceState:
     if status and status not in RESULTS:
         raise ConsulError(400, "Status for checks must 'passing', 'warning', 'critical'")
     return InstanceState(status or "critical", output[:NOTE_SIZE_MAX])
+
+
+def updated(update: CheckUpdate) -> InstanceState:
+    """Like `reported`, for the body of an update, which must have a status. Raises ConsulError."""
+    if update.status not in RESULTS:
+        raise ConsulError(400, f"Invalid check status: '{update.status[:100]}'")
+    return reported(update.status, update.output)
 
 
 def _invalid(reason: str) -> ConsulError:

@@ -9,7 +9,7 @@ from coordinator.catalog.health import TTL
 from coordinator.catalog.instances import InstanceState, node_name
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.declared_checks import Origin, declared, reported
+from coordinator.gateways.consul.services.declared_checks import Origin, declared, reported, updated
 from coordinator.gateways.consul.services.edits import Editor, NodeEdit
 from coordinator.gateways.consul.services.elsewhere import id_of, refuse_if_anywhere
 from coordinator.gateways.consul.services.queries import named
@@ -21,7 +21,7 @@ from coordinator.gateways.consul.services.requests import (
     too_many_checks,
 )
 from coordinator.plugins.interface import User
-from coordinator_common.services.service_rules import CHECKS_MAX, RESULTS
+from coordinator_common.services.service_rules import CHECKS_MAX
 
 
 class Registrations:
@@ -131,9 +131,7 @@ class Registrations:
 
     async def update(self, call: Call) -> web.Response:
         update = await call.document(CheckUpdate)
-        if update.status not in RESULTS:
-            raise ConsulError(400, f"Invalid check status: '{update.status[:100]}'")
-        return await self._report(call, reported(update.status, update.output))
+        return await self._report(call, updated(update))
 
     async def report(self, status: str, call: Call) -> web.Response:
         return await self._report(call, reported(status, call.text("note")))
