@@ -5,6 +5,7 @@ second session. If no key is then written to the reopened session, the leader en
 """
 
 import asyncio
+from itertools import batched
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
@@ -22,8 +23,7 @@ async def run(store: Store, user: UserNode, txn: Txn) -> int | None:
     """Like `many_keys.run`, but first reopens any ended session that a put in `txn` needs for its key's TTL."""
     ids = list({put.session for put in puts_in(txn) if put.session})
     for _ in range(many_keys.ATTEMPTS_MAX):
-        for start in range(0, len(ids), CONCURRENT_OPENS_MAX):
-            part = ids[start : start + CONCURRENT_OPENS_MAX]
+        for part in batched(ids, CONCURRENT_OPENS_MAX, strict=False):
             await asyncio.gather(*(_reopen(store, user, id) for id in part))
         try:
             return await many_keys.run(user, txn)

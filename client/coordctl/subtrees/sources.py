@@ -5,6 +5,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import batched
 from typing import BinaryIO, Protocol, Self
 
 from google.protobuf.message import Message
@@ -113,10 +114,8 @@ class Cluster:
         Yields the keys that existed then, and the folders that are needed to restore them.
         """
         last = b"", False
-        for first in range(0, len(keys), KEYS_AT_ONCE):
-            request = pb.ReadSubtreeRequest(
-                keys=keys[first : first + KEYS_AT_ONCE], revision=revision
-            )
+        for part in batched(keys, KEYS_AT_ONCE, strict=False):
+            request = pb.ReadSubtreeRequest(keys=part, revision=revision)
             for page in self.pages(request):
                 for item in _items_of(page):
                     if item.place > last:  # Skip folders that an earlier page also had.

@@ -6,7 +6,7 @@ Call `catch_up` before listing, so that the catalog is as fresh as the request d
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, groupby
+from itertools import batched, chain, groupby
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -291,5 +291,4 @@ def _page_length(limit: int) -> int:
 
 def slices(instances: Sequence[Instance]) -> Iterator[Sequence[Instance]]:
     """Yields the instances in slices of at most SLICE_INSTANCES."""
-    for position in range(0, len(instances), SLICE_INSTANCES):
-        yield instances[position : position + SLICE_INSTANCES]
+    return batched(instances, SLICE_INSTANCES, strict=False)

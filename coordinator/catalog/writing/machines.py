@@ -12,6 +12,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import batched
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -238,9 +239,8 @@ async def drain(
         raise invalid("reason", f"is longer than {REASON_LENGTH_MAX} characters")
     change = _returned if off else partial(_drained, reason)
     results, slicer = list[Result](), TimeSlicer(node.user)
-    for start in range(0, len(machine.instances), TOGETHER):
+    for some in batched(machine.instances, TOGETHER, strict=False):
         await slicer.pause()
-        some = machine.instances[start : start + TOGETHER]
         results += await asyncio.gather(*(_change(node, each, change, deadline) for each in some))
     done, faults = "undrained" if off else "drained", []
     if failed := sum(result.outcome == "failed" for result in results):

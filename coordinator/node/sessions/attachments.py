@@ -16,6 +16,7 @@ leader needs that to decide whose overload extends a session's TTL (`extensions`
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import batched
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.broadcast import send_to_others
@@ -105,8 +106,7 @@ class Attachments:
         """Reports a broken stream. If no leader gets the report, the stream's sessions only expire after their TTL."""
         now = self._loop.time()
         self._drop_old(now)
-        for start in range(0, len(attachments), REPORT_LENGTH_MAX):
-            part = tuple(attachments[start : start + REPORT_LENGTH_MAX])
+        for part in batched(attachments, REPORT_LENGTH_MAX, strict=False):
             sent = self._send(ConnectionLost(part))
             for session_id, number in part:
                 if self._open.get(session_id) == number:
@@ -132,8 +132,8 @@ class Attachments:
         self._drop_old(now)
         broken = tuple(each for _, each in self._broken)
         self._broken.clear()
-        for start in range(0, len(broken), REPORT_LENGTH_MAX):
-            self._send(ConnectionLost(broken[start : start + REPORT_LENGTH_MAX]))
+        for part in batched(broken, REPORT_LENGTH_MAX, strict=False):
+            self._send(ConnectionLost(part))
         self._terms += 1
         self._jobs.add(self._report_renewed(self._terms, silent_s, now))
 

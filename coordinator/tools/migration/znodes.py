@@ -10,6 +10,7 @@ All paths in this module are the target's paths, except in requests to the sourc
 import queue
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import batched
 from typing import Any, Protocol
 
 from kazoo import exceptions
@@ -309,8 +310,7 @@ class Trees:
         yield from zip(writes, self._writer.write([step.content for step in writes]), strict=True)
         # Delete in reverse order, so that children are deleted before their parents.
         deletions = [step for step in reversed(steps) if step.action is Action.DELETE]
-        for at in range(0, len(deletions), TOGETHER):
-            batch = deletions[at : at + TOGETHER]
+        for batch in batched(deletions, TOGETHER, strict=False):
             answers = [self._target.client.delete_async(step.content) for step in batch]
             for step, answer in zip(batch, answers, strict=True):
                 try:

@@ -1,6 +1,7 @@
 """Reports to the cluster which feature flags a program evaluates, by storing each flag's time of last use."""
 
 import time
+from itertools import batched
 
 from coordinator_client import errors
 from coordinator_client._async.core.keys import KeySpace
@@ -87,7 +88,6 @@ class UseReporter:
         known = {kv.name.removeprefix(use.ROOT): kv.value for kv in found.kvs}
         now_s = time.time()
         names, value = use.outdated(flags, known, now_s), use.write_time(now_s)
-        for start in range(0, len(names), PART_FLAGS):
-            part = names[start : start + PART_FLAGS]
+        for part in batched(names, PART_FLAGS, strict=False):
             puts = [Put(use.PREFIX + encode_name(name), value) for name in part]
             await self._keys.txn().then(*puts).commit(timeout_s=TIMEOUT_S)
