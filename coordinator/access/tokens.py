@@ -65,13 +65,13 @@ def _sign(secret: bytes, body: bytes) -> bytes:
 
 def seal(secret: bytes, body: bytes, purpose: bytes = b"") -> str:
     """Returns `body` with a signature, in base64. The signature is valid only for the same `purpose`."""
-    return base64.urlsafe_b64encode(_sign(secret, purpose + body) + body).decode().rstrip("=")
+    return base64.urlsafe_b64encode(_sign(secret, purpose + body) + body, padded=False).decode()
 
 
 def unseal(secret: bytes, text: str, purpose: bytes = b"") -> bytes | None:
     """Returns the body of what `seal` has returned; None for any other text."""
     try:
-        signed = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+        signed = base64.urlsafe_b64decode(text, padded=False)
     except ValueError:
         return None
     signature, body = signed[:SIGNATURE_BYTES], signed[SIGNATURE_BYTES:]

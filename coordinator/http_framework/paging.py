@@ -46,4 +46,4 @@ def number_of(token: str | None, digits_max: int = 9) -> int:
 
 def token_of(position: bytes) -> str:
     """Returns the page token for a key. The token needs no escaping in a URL."""
-    return base64.urlsafe_b64encode(position).decode().rstrip("=")
+    return base64.urlsafe_b64encode(position, padded=False).decode()

@@ -7,6 +7,7 @@ import contextlib
 import faulthandler
 import math
 import os
+import shutil
 import signal
 import sys
 import threading
@@ -109,12 +110,6 @@ AUDIT_LOG = "audit.log"
 log = structlog.get_logger()
 
 
-def free_bytes(folder: str) -> int:
-    """Returns the free space for unprivileged processes in the file system of a folder. Raises OSError."""
-    found = os.statvfs(folder)
-    return found.f_bavail * found.f_frsize
-
-
 def flush_disk(folder: str) -> None:
     """Makes the disk of a data folder flush its cache, without writing anything. Raises OSError."""
     # Sync a file that never changes. The system may report a write error only once, so syncing another file could hide
@@ -193,7 +188,7 @@ class Server:
             limits,
             timing,
             initial.cluster_key,
-            disk_free=lambda: free_bytes(settings.data_dir),
+            disk_free=lambda: shutil.disk_usage(settings.data_dir).free,
             expiry_policy=Guard(limits, timing),
             data_dir=Path(settings.data_dir),
             measures=self._measures,

@@ -197,4 +197,4 @@ class _Datagrams(asyncio.DatagramProtocol):
 def _pack_client(sender: tuple[Any, ...]) -> bytes:
     """Returns the address of a client as bytes. An IPv4-mapped IPv6 address is shortened to its 4 IPv4 bytes."""
     packed = pack_address(str(sender[0]).partition("%")[0])
-    return packed[len(_MAPPED) :] if packed.startswith(_MAPPED) else packed
+    return packed.removeprefix(_MAPPED)

@@ -46,7 +46,7 @@ class FinalStatus:
         if message:
             fields.append((b"grpc-message", percent_encoded(message)))
         if details:
-            packed = base64.b64encode(details).rstrip(b"=")
+            packed = base64.b64encode(details, padded=False)
             fields.append((STATUS_METADATA.encode(), packed))
         self._fields = tuple(fields)
 
