@@ -53,9 +53,9 @@ def definition_key(id: str) -> bytes:
 def parse_url(url: str) -> HttpTarget:
     """Parses a webhook's URL into an `HttpTarget`. Raises InvalidCheck."""
     if not url.startswith(("http://", "https://")):
-        raise InvalidCheck("url is neither http://… nor https://…")
+        raise InvalidCheck("url", "is neither http://… nor https://…")
     if len(url) > URL_SIZE_MAX:
-        raise InvalidCheck(f"url has more than {URL_SIZE_MAX} characters")
+        raise InvalidCheck("url", f"has more than {URL_SIZE_MAX} characters")
     target = parse_check({"kind": "http", "url": url}, "", 0, 1).target
     assert isinstance(target, HttpTarget)
     return target

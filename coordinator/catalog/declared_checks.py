@@ -109,8 +109,5 @@ def validate_checks(
         try:
             parse_check(fields, address, port, limits.check_interval_ms_min)
         except InvalidCheck as error:
-            # The message begins with the name of the field.
-            field, _, message = str(error).partition(" ")
-            field = field.rstrip(":")
-            path = f"{kind}.{field}" if field in KINDS.get(kind, ()) else field
-            raise FieldError(_path(name, path), message) from None
+            path = f"{kind}.{error.field}" if error.field in KINDS.get(kind, ()) else error.field
+            raise FieldError(_path(name, path), error.fault) from None

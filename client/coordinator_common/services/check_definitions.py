@@ -43,7 +43,12 @@ _FRAMING = frozenset(
 
 
 class InvalidCheck(ValueError):
-    """A check is invalid; the message begins with the name of the field."""
+    """A field of a check is invalid. The message consists of `field`, `separator` and `fault`."""
+
+    def __init__(self, field: str, fault: str, separator: str = " ") -> None:
+        super().__init__(f"{field}{separator}{fault}")
+        self.field = field
+        self.fault = fault
 
 
 class HttpTarget(msgspec.Struct, frozen=True):
@@ -143,7 +148,7 @@ def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_
     """
     kind = fields.get("kind")
     if kind != ALIAS and (not isinstance(kind, str) or kind not in _TARGETS):
-        raise InvalidCheck(f"kind is none of {', '.join(_TARGETS)}")
+        raise InvalidCheck("kind", f"is none of {', '.join(_TARGETS)}")
     deregister_ms = _number(fields, "deregister_critical_after_ms", None, 1, 30 * DAY_MS)
     deregister_s = None if deregister_ms is None else deregister_ms / 1000
     if kind == ALIAS:
@@ -153,7 +158,7 @@ def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_
     read = _TARGETS[kind]
     if read is None:
         if _number(fields, "ttl_ms", None, 500, DAY_MS) is None:
-            raise InvalidCheck("ttl_ms is missing")
+            raise InvalidCheck("ttl_ms", "is missing")
         return Check(None, 0.0, 0.0, 1, 1, deregister_s)
     default_ms = max(10_000, interval_ms_min)
     interval_ms = _number(fields, "interval_ms", default_ms, interval_ms_min, DAY_MS) or 0
@@ -174,15 +179,15 @@ def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_
 def _http(fields: Mapping[str, Any], address: str, port: int) -> Target:
     url = _text(fields, "url", "/", REQUEST_PART_SIZE_MAX)
     if not url or not _URL.fullmatch(url):
-        raise InvalidCheck("url is neither http://…, https://… nor a path")
+        raise InvalidCheck("url", "is neither http://…, https://… nor a path")
     tls, host, path = url.startswith("https:"), address, url
     if not url.startswith("/"):
         host, port, path = _split_url(url, 443 if tls else 80)
     status = _text(fields, "status", "200-299", TEXT_SIZE_MAX)
     if not _STATUS.fullmatch(status):
-        raise InvalidCheck("status is not of the form 200-299,404")
+        raise InvalidCheck("status", "is not of the form 200-299,404")
     if any(part[4:] and part[4:] < part[:3] for part in status.split(",")):
-        raise InvalidCheck("status has a range whose end is before its beginning")
+        raise InvalidCheck("status", "has a range whose end is before its beginning")
     return HttpTarget(
         host=host,
         port=port,
@@ -206,9 +211,9 @@ def _split_url(url: str, port: int) -> tuple[str, int, str]:
         parts = urlsplit(url)
         host, port = parts.hostname or "", port if parts.port is None else parts.port
     except ValueError:
-        raise InvalidCheck("url has no host and port that make sense") from None
+        raise InvalidCheck("url", "has no host and port that make sense") from None
     if not ADDRESS_PATTERN.fullmatch(host) or not port:
-        raise InvalidCheck("url has no host and port that make sense")
+        raise InvalidCheck("url", "has no host and port that make sense")
     return host, port, (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
 
 
@@ -226,7 +231,7 @@ def _grpc(fields: Mapping[str, Any], address: str, port: int) -> Target:
 def _server_name(fields: Mapping[str, Any]) -> str:
     name = _text(fields, "server_name", "", 253)
     if name and not ADDRESS_PATTERN.fullmatch(name):
-        raise InvalidCheck("server_name is not an IP address or host name")
+        raise InvalidCheck("server_name", "is not an IP address or host name")
     return name
 
 
@@ -241,7 +246,7 @@ _TARGETS: Mapping[str, Callable[[Mapping[str, Any], str, int], Target] | None] =
 def _host_and_port(fields: Mapping[str, Any], address: str, port: int) -> tuple[str, int]:
     host = _text(fields, "host", address, 253)
     if not ADDRESS_PATTERN.fullmatch(host):
-        raise InvalidCheck("host is not an IP address or host name")
+        raise InvalidCheck("host", "is not an IP address or host name")
     return host, _number(fields, "port", port, 1, 65_535) or 0
 
 
@@ -252,7 +257,7 @@ def _number(
     if value is None:
         return default
     if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
-        raise InvalidCheck(f"{name} is not a whole number from {least} to {most}")
+        raise InvalidCheck(name, f"is not a whole number from {least} to {most}")
     return value
 
 
@@ -261,7 +266,7 @@ def _text(fields: Mapping[str, Any], name: str, default: str, size_max: int) -> 
     if value is None:
         return default
     if not isinstance(value, str) or len(value) > size_max:
-        raise InvalidCheck(f"{name} is not text of at most {size_max} characters")
+        raise InvalidCheck(name, f"is not text of at most {size_max} characters")
     return value
 
 
@@ -270,7 +275,7 @@ def _word(fields: Mapping[str, Any], name: str, default: str, words: tuple[str, 
     if value is None:
         return default
     if not isinstance(value, str) or value not in words:
-        raise InvalidCheck(f"{name} is none of {', '.join(words)}")
+        raise InvalidCheck(name, f"is none of {', '.join(words)}")
     return value
 
 
@@ -279,7 +284,7 @@ def _flag(fields: Mapping[str, Any], name: str, default: bool) -> bool:
     if value is None:
         return default
     if not isinstance(value, bool):
-        raise InvalidCheck(f"{name} is neither true nor false")
+        raise InvalidCheck(name, "is neither true nor false")
     return value
 
 
@@ -287,12 +292,14 @@ def _headers(value: object) -> tuple[tuple[str, str], ...]:
     if value is None:
         return ()
     if not isinstance(value, dict) or len(value) > HEADERS_MAX:
-        raise InvalidCheck(f"headers is not an object of at most {HEADERS_MAX} texts")
+        raise InvalidCheck("headers", f"is not an object of at most {HEADERS_MAX} texts")
     for name, text in value.items():
         if not _HEADER_NAME.fullmatch(name) or name.lower() in _FRAMING:
-            raise InvalidCheck(f"headers has the name {name[:128]!r}, which a check can't send")
+            raise InvalidCheck("headers", f"has the name {name[:128]!r}, which a check can't send")
         if not isinstance(text, str) or not text.replace("\t", " ").isprintable():
-            raise InvalidCheck(f"headers: the value of {name} is not one line of text")
+            raise InvalidCheck("headers", f"the value of {name} is not one line of text", ": ")
         if len(text) > REQUEST_PART_SIZE_MAX:
-            raise InvalidCheck(f"headers: {name} has more than {REQUEST_PART_SIZE_MAX} characters")
+            raise InvalidCheck(
+                "headers", f"{name} has more than {REQUEST_PART_SIZE_MAX} characters", ": "
+            )
     return tuple(value.items())

@@ -260,7 +260,7 @@ class WebhookManager:
         try:
             target = parse_url(url)
         except InvalidCheck as error:
-            raise invalid("url", str(error).removeprefix("url ")) from None
+            raise invalid("url", error.fault) from None
         with contextlib.suppress(TimeoutError, Unreachable):
             async with asyncio.timeout(LOOKUP_S):
                 try:

@@ -94,8 +94,9 @@ WRONG = [
 
 @pytest.mark.parametrize(("kind", "wrong", "name"), WRONG, ids=str)
 def test_errors_name_the_field(kind: str, wrong: dict[str, Any], name: str) -> None:
-    with pytest.raises(InvalidCheck, match=rf"^{name}\b"):
+    with pytest.raises(InvalidCheck, match=rf"^{name}\b") as raised:
         parse({"kind": kind} | wrong)
+    assert raised.value.field == name
 
 
 ANYTHING = st.recursive(
