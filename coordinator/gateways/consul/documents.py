@@ -34,18 +34,23 @@ class Document(msgspec.Struct, kw_only=True):
     """
 
 
-def decode[DocumentT](kind: type[DocumentT], content: bytes) -> DocumentT:
-    """Returns the JSON in a request as a `Document`, or a list of them. Raises ConsulError."""
+def decode[DocumentT](
+    kind: type[DocumentT], content: bytes, failed: str = "Request decode failed"
+) -> DocumentT:
+    """Returns the JSON in a request as a `Document`, or a list of them.
+
+    Raises ConsulError, whose message begins with `failed`.
+    """
     if has_more_values(content, VALUES_MAX):
-        raise ConsulError(400, f"Request decode failed: more than {VALUES_MAX} values")
+        raise ConsulError(400, f"{failed}: more than {VALUES_MAX} values")
     try:
         if not content.strip():
             raise ValueError("EOF")
         return convert(kind, msgspec.json.decode(content))
     except (msgspec.MsgspecError, ValueError) as error:
-        raise ConsulError(400, f"Request decode failed: {error}") from None
+        raise ConsulError(400, f"{failed}: {error}") from None
     except RecursionError:
-        raise ConsulError(400, "Request decode failed: exceeded max depth") from None
+        raise ConsulError(400, f"{failed}: exceeded max depth") from None
 
 
 def convert[DocumentT](kind: type[DocumentT], value: object) -> DocumentT:

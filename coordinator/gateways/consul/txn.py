@@ -8,7 +8,7 @@ from aiohttp import web
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.blocking import LongList
 from coordinator.gateways.consul.calls import NUMBER_MAX, Call, Route, reply
-from coordinator.gateways.consul.documents import Document
+from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.entries import (
     LIST_SIZE_BYTES_MAX,
     Entries,
@@ -122,11 +122,8 @@ async def txn(call: Call) -> web.Response:
 
 
 async def _operations(call: Call) -> list[KeyOperation]:
-    try:
-        operations = await call.document(list[Operation])
-    except ConsulError as error:
-        text = error.message.replace("Request decode failed", "Failed to parse body", 1)
-        raise ConsulError(error.code, text) from None
+    call.node.require_user()
+    operations = decode(list[Operation], await call.body(), "Failed to parse body")
     if len(operations) > OPERATIONS_MAX:
         raise ConsulError(
             413, f"Transaction contains too many operations ({len(operations)} > {OPERATIONS_MAX})"

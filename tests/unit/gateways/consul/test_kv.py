@@ -76,6 +76,11 @@ async def test_a_transaction_may_change_a_key_several_times(consul):
     assert (await consul.get("kv/t/?keys")).json == ["t/again", "t/new"]
 
 
+async def test_a_transaction_that_is_not_json_is_refused_in_the_words_of_consul(consul):
+    refused = await consul.put("txn", b" ")
+    assert (refused.status, refused.body) == (400, b"Failed to parse body: EOF")
+
+
 async def test_a_failed_transaction_changes_nothing(consul):
     failed = await consul.put("txn", steps(("set", "a"), ("get", "b"), ("check-not-exists", "a")))
     assert failed.status == 409
