@@ -71,6 +71,8 @@ def _without_status(
             # Keep the status UNAVAILABLE, regardless of what etcd returns, so that clients can retry.
             if translated.status is Status.UNAVAILABLE:
                 raise
+            if isinstance(translated, errors.EtcdError):
+                raise errors.EtcdError(Status.UNKNOWN, translated.text, translated.reason) from None
             raise RequestError(Status.UNKNOWN, translated.reason, translated.message) from None
 
     return run

@@ -9,14 +9,13 @@ from collections.abc import Callable
 from coordinator.errors import RequestError, Status
 from coordinator.state.results import Code, Failure, Outcome, Result
 
-_PREFIX = "etcdserver: "
-
 
 class EtcdError(RequestError):
     """An error of etcd's API."""
 
     def __init__(self, status: Status, text: str, reason: str = "ETCD") -> None:
-        super().__init__(status, reason, _PREFIX + text)
+        super().__init__(status, reason, f"etcdserver: {text}")
+        self.text = text
 
 
 def empty_key() -> EtcdError:
@@ -197,9 +196,7 @@ def result_of(outcome: Outcome) -> Result:
 
 def translate(error: RequestError) -> RequestError:
     """Returns etcd's error for an error of the node."""
-    # Keep errors that are already translated. For locks and elections, they are not of the class EtcdError, so
-    # recognise them by the prefix of their text.
-    if isinstance(error, EtcdError) or error.message.startswith(_PREFIX):
+    if isinstance(error, EtcdError):
         return error
     if error.reason == "REPLY_TOO_LARGE":
         return EtcdError(error.status, error.message, error.reason)
