@@ -8,7 +8,6 @@ and tells its caller to read the keys again.
 import asyncio
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, closing
-from dataclasses import dataclass
 
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
@@ -131,15 +130,11 @@ def follow(
     return closing(Feed(node, selector, start, readable=readable, also=also))
 
 
-@dataclass(frozen=True)
 class Reload:
     """Tells the caller that the watch has started anew, at the current state.
 
     Whatever the caller knew about the keys before may be outdated.
     """
-
-    missed: bool
-    """Whether changes were lost. It is False for the first `Reload` of a watch."""
 
 
 class Follower:
@@ -165,13 +160,12 @@ class Follower:
         A list of changes can be empty, in which case `seen` may still have advanced. Nothing is lost if the call is
         cancelled. Raises RequestError if the user on whose behalf the `Node` object acts may not read the keys.
         """
-        missed = self._feed is not None
         if self._feed is not None:
             delivery = await self._feed.receive()
             if not isinstance(delivery, Compacted):
                 return delivery
         self._start()
-        return Reload(missed)
+        return Reload()
 
     async def changed(self) -> None:
         """Waits until the keys may have changed since the previous call returned. The first call returns at once.

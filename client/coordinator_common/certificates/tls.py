@@ -129,8 +129,6 @@ class Secured:
     `credentials` and `options` are for grpcio. The other fields are for the library's own gRPC implementation.
     """
 
-    files: tuple[bytes | None, ...]
-    """The contents of the CA file, the key file and the certificate file, when they were first read."""
     options: tuple[tuple[str, int | str], ...]
     context: CurrentContext
     server_name: str | None
@@ -158,7 +156,7 @@ def secured(tls: Tls) -> Secured:
     if tls.server_name is not None:
         name = validation.text(tls.server_name, "server_name")
         options = (*options, ("grpc.ssl_target_name_override", name))
-    return Secured(context.files, options, context, name)
+    return Secured(options, context, name)
 
 
 def fault_of_own_certificate(tls: Tls) -> str:

@@ -54,7 +54,6 @@ class Described:
     name: str
     hosts: tuple[str, ...]
     expires: datetime.datetime
-    serial_number: int
 
 
 def describe(certificate: bytes) -> Described:
@@ -76,7 +75,6 @@ def describe(certificate: bytes) -> Described:
             if isinstance(each, x509.DNSName | x509.IPAddress)
         ),
         expires=found.not_valid_after_utc,
-        serial_number=found.serial_number,
     )
 
 

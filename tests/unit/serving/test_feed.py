@@ -23,11 +23,11 @@ async def test_a_follower_reloads_after_compaction_and_goes_on():
     async with Bus("a", SHORT_QUEUES) as bus:
         node = bus.nodes[0]
         with follow_prefix(node, KEYS, snapshot=True) as follower:
-            assert await follower.next() == Reload(missed=False)
+            assert isinstance(await follower.next(), Reload)
             assert not (await follower.next()).kvs
             await lose_changes(node)
             assert follower.seen is None
-            assert await follower.next() == Reload(missed=True)
+            assert isinstance(await follower.next(), Reload)
             assert len((await follower.next()).kvs) == 4
             await put(node, b"/b", b"/a/5")
             assert keys_in(await follower.next()) == [b"/a/5"]
