@@ -20,13 +20,12 @@ class StartupProbes:
 
     __slots__ = ("_ends_at", "_regular_due")
 
-    def __init__(self, registered_at: float = -math.inf) -> None:
-        """`registered_at` is when the instance was registered. If it is omitted, no startup probes are planned."""
-        self._ends_at = registered_at + STARTUP_S_MAX
+    def __init__(self) -> None:
+        self._ends_at = -math.inf
         self._regular_due: float | None = None
 
     def begin(self, registered_at: float) -> None:
-        """Starts the period of the startup probes anew."""
+        """Starts the period of the startup probes anew. None are planned before the first call."""
         self._ends_at = registered_at + STARTUP_S_MAX
 
     @property

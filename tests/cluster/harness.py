@@ -85,8 +85,10 @@ class Cluster:
 
     def move(self, i: int, peer: str) -> None:
         """Changes the peer address of node `i` at its next start."""
-        with self._lock:
-            self._cluster.move(i, peer)
+        folder = self._cluster.folder
+        with self._lock, folder.locked():
+            folder.node(i).peer = peer
+            folder.write()
 
     def use_one_port(self, hosts: Sequence[str]) -> int:
         """Restarts the nodes on these hosts with one client port, as on separate machines; returns the port."""

@@ -169,12 +169,6 @@ class LocalCluster:
                 )
         self._drop(node)
 
-    def move(self, number: int, peer: str) -> None:
-        """Changes the address where node `number` listens for other nodes, from its next start."""
-        with self.folder.locked():
-            self.folder.node(number).peer = peer
-            self.folder.write()
-
     def _drop(self, node: Node) -> None:
         with self.folder.locked():
             self._end([n for n in self.nodes if n.name == node.name])

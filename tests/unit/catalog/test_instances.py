@@ -103,7 +103,7 @@ def test_an_invalid_definition_is_no_instance_here_and_for_clients(wrong: dict[s
     assert parse(value) is None
     with pytest.raises(InvalidArgument):
         kv = ClientKeyValue(b"/services/pay/instances/i-1", value, 5, 7, 2, 99)
-        ClientInstance.from_json("pay", "i-1", kv, ClientState())
+        ClientInstance.from_fields("pay", "i-1", json.loads(value), kv, ClientState())
 
 
 @pytest.mark.parametrize(

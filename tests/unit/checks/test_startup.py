@@ -86,7 +86,8 @@ async def test_a_node_limits_the_rate_of_the_probes(server):
 
 @pytest.mark.parametrize("duration_s", [0, 3, 10])
 def test_the_probes_end_and_delay_no_regular_run(duration_s):
-    startup, began, counted = StartupProbes(0), 0, []
+    startup, began, counted = StartupProbes(), 0, []
+    startup.begin(0)
     while began < 200:
         if startup.observe(False):
             counted.append(began)

@@ -6,13 +6,20 @@ import pytest
 from coordinator_client import Instance, InstanceState, InvalidArgument, KeyValue
 from coordinator_client._services import instances as layout
 from coordinator_client._services.instances import join_ports
+from coordinator_client._services.service_table import read_instances
 from coordinator_common.services.service_reader import split_ports
 
 PLAIN: dict[str, Any] = {"service": "pay", "id": "i-1", "address": "127.0.0.1", "port": 80}
+PASSING = InstanceState()
 
 
 def stored(value: bytes, key: bytes = b"/services/pay/instances/i-1") -> KeyValue:
     return KeyValue(key, value, 5, 7, 2, 99)
+
+
+def read(value: bytes, state: InstanceState = PASSING) -> Instance:
+    fields = json.loads(value)
+    return Instance.from_fields("pay", "i-1", fields, stored(value), state)
 
 
 def test_a_definition_is_the_documented_json() -> None:
@@ -26,7 +33,7 @@ def test_a_definition_is_the_documented_json() -> None:
 def test_definitions_round_trip() -> None:
     state = InstanceState("warning", "slow")
     full = Instance(**PLAIN, metadata={"k": "wörd"}, ports={"admin": 81}, tags=("a", "b"), weight=3)
-    back = Instance.from_json("pay", "i-1", stored(full.to_json()), state)
+    back = read(full.to_json(), state)
     assert (back.create_revision, back.mod_revision, back.session) == (5, 7, 99)
     assert back.to_json() == full.to_json()
     assert (back.state, back.passing, back.endpoint) == (state, False, "127.0.0.1:80")
@@ -37,7 +44,7 @@ def test_ports_have_protocols() -> None:
     written = {"admin": 81, "log": {"port": 514, "protocol": "udp"}}
     assert json.loads(mine.to_json())["ports"] == written
     assert (mine.protocol_of("log"), mine.protocol_of("admin")) == ("udp", "tcp")
-    back = Instance.from_json("pay", "i-1", stored(mine.to_json()), InstanceState())
+    back = read(mine.to_json())
     assert (back.ports, back.protocols) == (mine.ports, mine.protocols)
     # TCP is the default, so it is left out.
     plain = Instance(**PLAIN, ports={"admin": 81}, protocols={"admin": "tcp"})
@@ -46,14 +53,14 @@ def test_ports_have_protocols() -> None:
 
 def test_service_and_id_come_from_the_key() -> None:
     value = json.dumps(PLAIN | {"service": "other", "id": "x", "new_field": [1]}).encode()
-    back = Instance.from_json("pay", "i-1", stored(value), InstanceState())
+    back = read(value)
     assert (back.service, back.id, back.metadata) == ("pay", "i-1", {})
 
 
 @pytest.mark.parametrize(
     "value",
     [
-        b"", b"\xff", b"[]", b"{}", b"[" * 100_000, b'{"address": "a"}',
+        b"{}", b'{"address": "a"}',
         b'{"address": "a", "port": "80"}', b'{"address": "a", "port": 0}',
         b'{"address": "a", "port": true}', b'{"address": "a b", "port": 80}',
         b'{"address": "a", "port": 80, "metadata": {"a": 1}}',
@@ -69,7 +76,12 @@ def test_service_and_id_come_from_the_key() -> None:
 )  # fmt: skip
 def test_invalid_definitions_are_refused(value: bytes) -> None:
     with pytest.raises(InvalidArgument):
-        Instance.from_json("pay", "i-1", stored(value), InstanceState())
+        read(value)
+
+
+@pytest.mark.parametrize("value", [b"", b"\xff", b"[]", b"[" * 100_000], ids=range(4))
+def test_only_a_json_object_is_a_definition(value: bytes) -> None:
+    assert read_instances("pay", [stored(value)]) == ()
 
 
 @pytest.mark.parametrize("name", ["a", "0", "pay-ments", "a" * 63])
@@ -175,4 +187,4 @@ def test_a_port_is_tcp_by_default(port: dict[str, object]) -> None:
 def test_invalid_ports_are_named(port: object) -> None:
     with pytest.raises(InvalidArgument, match="web"):
         value = json.dumps({"address": "a", "port": 1, "ports": {"web": port}}).encode()
-        Instance.from_json("pay", "i-1", stored(value), InstanceState())
+        read(value)
