@@ -62,7 +62,7 @@ def _hidden(place: Place, entries: Mapping[bytes, bytes]) -> Iterator[str]:
     try:
         merged = Merged(_documents(place, entries).sources((place.profile,)), resolve=False)
     except InvalidDocument as error:
-        if not str(error).startswith(place.key):
+        if error.where != place.key:
             yield f"programs can't use {place.key} until this is corrected: {error}"
         return
     names: dict[str, list[str]] = {}

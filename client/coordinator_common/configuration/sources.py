@@ -257,4 +257,4 @@ def _errors_of(place: Place) -> Iterator[None]:
     try:
         yield
     except InvalidDocument as error:
-        raise InvalidDocument(f"{place.key}: {error}") from error
+        raise InvalidDocument(str(error), where=place.key) from error

@@ -18,9 +18,10 @@ FIRST_LINE_LENGTH_MAX = 1 << 16
 class InvalidDocument(ValueError):
     """A document can't be read; the message says why and where."""
 
-    def __init__(self, reason: str, line: int = 0) -> None:
-        """`line` counts from 1, and is 0 if the line is unknown."""
-        super().__init__(f"line {line}: {reason}" if line else reason)
+    def __init__(self, reason: str, line: int = 0, *, where: str = "") -> None:
+        """`line` counts from 1, and is 0 if it is unknown. `where` names the place in other words, such as a key."""
+        self.where = f"line {line}" if line else where
+        super().__init__(f"{self.where}: {reason}" if self.where else reason)
         self.reason = reason
         self.line = line
 

@@ -158,7 +158,8 @@ class ExportReader:
         required = required and not self.coverage.is_foreign
         if self._total != self.keys and (required or self._total is not None):
             raise InvalidDocument(
-                f'the last line: should be {{"total": {self.keys}}}: is this a part of an export, or CSV?'
+                f'should be {{"total": {self.keys}}}: is this a part of an export, or CSV?',
+                where="the last line",
             )
 
     def _read(self) -> Iterator[Item | None]:

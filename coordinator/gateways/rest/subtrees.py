@@ -592,8 +592,7 @@ async def _parse(
                 raise RequestError(error.status, error.reason, message, error.details) from None
         reader.check_total(required=query.replace)
     except InvalidDocument as error:
-        field, _, reason = str(error).partition(": ")
-        raise invalid(field, reason) from None
+        raise invalid(error.where, error.reason) from None
     reach = _reach(reader.coverage, prefix) if query.replace else prefix
     if (count := max(reader.keys, len(items) - reader.keys)) > node.limits.import_keys_max:
         raise too_large("the number of keys", count, node.limits.import_keys_max)
