@@ -80,10 +80,9 @@ def _read_toml(content: bytes, as_written: bool) -> list[Value]:
     try:
         return [_without_dates(tomllib.loads(text, parse_float=_fractions(as_written)))]
     except tomllib.TOMLDecodeError as error:
-        found = re.fullmatch(r"(.*) \(at line (\d+), (.*)\)", str(error), re.DOTALL)
-        if found is None:
+        if error.pos >= len(error.doc):  # The fault is at the end of the document, not in a line.
             raise InvalidDocument(str(error)) from None
-        raise InvalidDocument(f"{found[1]}, at {found[3]}", int(found[2])) from None
+        raise InvalidDocument(f"{error.msg}, at column {error.colno}", error.lineno) from None
 
 
 def _without_dates(value: Any) -> Any:
