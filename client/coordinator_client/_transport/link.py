@@ -77,26 +77,17 @@ class BaseLink[TransportT: Transport, PipelineT: BasePipeline[Any, Any]]:
         self._pipeline_token = ""
         self._pipeline_room = 0
         """How many more bytes may be sent on the current pipeline before a new pipeline replaces it."""
-        self._unary_until_s = 0.0
 
     def _make_transport(self, secured: Secured | None) -> TransportT:
         raise NotImplementedError
 
-    def _usable_pipeline(self) -> PipelineT | None:
-        """Returns the current pipeline, or a new one; None if the node does not support pipelines.
-
-        The caller holds the lock.
-        """
+    def _usable_pipeline(self) -> PipelineT:
+        """Returns the current pipeline, or a new one. The caller holds the lock."""
         pipeline = self._pipeline
         if pipeline is not None and pipeline.failure is None:
             if self._pipeline_token == self._find_token() and self._pipeline_room > 0:
                 return pipeline
             pipeline.retire()
-        if pipeline is not None and pipelining.unsupported(pipeline.failure, pipeline.failure):
-            self._pipeline = None
-            self._unary_until_s = now_s() + pipelining.UNKNOWN_PAUSE_S
-        if now_s() < self._unary_until_s:
-            return None
         token = self._pipeline_token = self._find_token()
         self._pipeline_room = STREAM_SIZE_BYTES
         self._pipeline = type(self)._make_pipeline(
@@ -119,16 +110,10 @@ class BaseLink[TransportT: Transport, PipelineT: BasePipeline[Any, Any]]:
         text = f"{self.endpoint} answers with HTTP status 404, as a proxy does that has no route to a node"
         return replace(failure, code=Code.UNAVAILABLE, message=text)
 
-    def _unary_failed(self, failed: CallFailed) -> CallFailed:
-        """Returns the error for a unary call that the transport has failed."""
-        if failed.failure.obstacle is not Obstacle.NO_ROUTE:
-            return failed
-        with self._lock:
-            # No call has a route, so the same answer to a pipeline has not shown that pipelines are unknown.
-            if self._pipeline is not None and self._pipeline.failure is not None:
-                self._pipeline = None
-            self._unary_until_s = 0.0
-        return CallFailed(self._judge(failed.failure))
+    def _judged(self, failed: CallFailed) -> CallFailed:
+        """Returns the error for a call that the transport has failed; see `_judge`."""
+        failure = self._judge(failed.failure)
+        return failed if failure is failed.failure else CallFailed(failure)
 
     def give_up(self) -> None:
         """Fails the pipeline's unanswered calls that are safe to repeat, so that their callers try another node."""

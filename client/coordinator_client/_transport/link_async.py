@@ -52,25 +52,19 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         """
         if method.kind and (size := request.ByteSize()) <= pipelining.CALL_SIZE_BYTES_MAX:
             pipeline = self._usable_pipeline()
-            if pipeline is not None:
-                self._pipeline_room -= size + pipelining.CALL_OVERHEAD_BYTES
-                try:
-                    return cast(
-                        Reply,
-                        await pipeline.call(
-                            method.kind, request, timeout_s, safe=safe, extra_s=extra_s
-                        ),
-                    )
-                except CallFailed as failed:
-                    if not pipelining.unsupported(pipeline.failure, failed.failure):
-                        raise
+            self._pipeline_room -= size + pipelining.CALL_OVERHEAD_BYTES
+            try:
+                reply = await pipeline.call(
+                    method.kind, request, timeout_s, safe=safe, extra_s=extra_s
+                )
+            except CallFailed as failed:
+                raise self._judged(failed) from failed.__cause__
+            return cast(Reply, reply)
         return await self._call_unary(method, request, timeout_s, extra_s)
 
     async def find_leader(self, timeout_s: float) -> str:
         """Returns the leader's address; empty if the node does not know it. Raises CallFailed."""
         pipeline = self._usable_pipeline()
-        if pipeline is None:
-            return ""
         await pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
         return pipeline.leader
 
@@ -84,7 +78,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
             )
             return method.decode(answer)
         except CallFailed as failed:
-            raise self._unary_failed(failed) from failed.__cause__
+            raise self._judged(failed) from failed.__cause__
         except Exception as error:
             raise not_coded(error) from error
 

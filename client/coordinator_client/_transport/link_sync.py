@@ -80,8 +80,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
                 except Retired:
                     pass  # Another thread has just replaced the pipeline.
                 except CallFailed as failed:
-                    if not pipelining.unsupported(pipeline.failure, failed.failure):
-                        raise
+                    raise self._judged(failed) from failed.__cause__
             return self._call_unary(method, request, timeout_s, extra_s)
         finally:
             with self._lock:
@@ -91,8 +90,6 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         """Returns the leader's address; empty if the node does not know it. Raises CallFailed."""
         with self._lock:
             pipeline = self._usable_pipeline()
-        if pipeline is None:
-            return ""
         with contextlib.suppress(Retired):
             pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
         return pipeline.leader
@@ -107,7 +104,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
             )
             return method.decode(answer)
         except CallFailed as failed:
-            raise self._unary_failed(failed) from failed.__cause__
+            raise self._judged(failed) from failed.__cause__
         except Exception as error:
             raise not_coded(error) from error
 

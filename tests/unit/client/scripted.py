@@ -26,7 +26,6 @@ class Scripted(grpc.GenericRpcHandler):
 
     def __init__(self) -> None:
         self.endpoint = ""
-        self.pipelines = True
         self.calls: list[str] = []
         """The paths of all calls, in order."""
         self._unary: dict[str, tuple[Method[Any, Any], Answer]] = {}
@@ -67,8 +66,6 @@ class Scripted(grpc.GenericRpcHandler):
 
     def _pipeline(self) -> Any:
         """Answers pipelined calls as if each had arrived separately."""
-        if not self.pipelines:
-            return None
 
         async def answer(
             call: pipeline_pb2.PipelineCall, context: Context, writing: asyncio.Lock

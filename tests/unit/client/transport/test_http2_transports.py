@@ -1,5 +1,7 @@
 """Both HTTP/2 transports, asyncio and blocking, with a server that is controlled by the tests."""
 
+import asyncio
+import contextlib
 import errno
 import gc
 import os
@@ -14,13 +16,17 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Tls
+from coordinator_client._model import calls
 from coordinator_client._transport import (
     destination,
     grpc_connection,
     http2_sync,
+    link_async,
+    link_sync,
 )
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client._transport.http2_async import Http2Transport
+from coordinator_client.pb import kv_pb2
 from coordinator_common import dialing
 from coordinator_common.certificates.tls import secured
 from coordinator_common.http2 import (
@@ -30,6 +36,7 @@ from coordinator_common.http2 import (
     Headers,
     Http2Limits,
     Reset,
+    encode_block,
 )
 from coordinator_common.http2.server import ServerConnection
 from tests.support.certificates import Authority, needs_openssl
@@ -116,6 +123,33 @@ def test_a_node_that_refuses_everything(kind: Kind) -> None:
         failure = failure_of(caller)
         assert failure.code is Code.UNAVAILABLE and failure.surely_not_applied
         assert node.accepted == grpc_connection.ATTEMPTS_MAX
+
+
+@pytest.mark.parametrize("blocking", [False, True])
+@pytest.mark.parametrize(
+    ("served", "code"), [(False, Code.UNIMPLEMENTED), (True, Code.UNAVAILABLE)]
+)
+def test_status_404_is_an_outage_once_a_node_has_served(blocking, served, code) -> None:
+    def no_route(number: int, connection: ServerConnection, event: Event) -> None:
+        if isinstance(event, Headers):
+            connection.send_headers(event.stream_id, encode_block([(b":status", b"404")]), end=True)
+
+    async def put(endpoint: str) -> None:
+        link = link_async.Link(endpoint, transport="http2", was_served=lambda: served)
+        try:
+            await link.call(calls.PUT, request, 10)
+        finally:
+            await link.close()
+
+    request = kv_pb2.PutRequest(key=b"/a")
+    with BareNode(no_route) as node, pytest.raises(CallFailed) as raised:
+        if blocking:
+            link = link_sync.Link(node.endpoint, transport="http2", was_served=lambda: served)
+            with contextlib.closing(link):
+                link.call(calls.PUT, request, 10)
+        else:
+            asyncio.run(put(node.endpoint))
+    assert raised.value.failure.code is code and raised.value.failure.surely_not_applied
 
 
 @every

@@ -116,18 +116,6 @@ async def test_canceling_a_call_does_not_affect_others() -> None:
         await link.close()
 
 
-async def test_a_node_without_pipelines_is_called_one_by_one() -> None:
-    async with scripted() as server:
-        server.pipelines = False
-        server.on_call(calls.PUT, answer_put)
-        link = io.Link(server.endpoint)
-        made = [link.call(calls.PUT, put(f"/{n}"), 5) for n in range(3)]
-        assert [reply.key for reply in await asyncio.gather(*made)] == [b"/0", b"/1", b"/2"]
-        assert (await link.call(calls.PUT, put("/x"), 5)).key == b"/x"
-        assert server.calls == [calls.PUT.path] * 4
-        await link.close()
-
-
 async def test_a_method_that_a_node_does_not_know_fails_as_such() -> None:
     async with scripted() as server:
         link = io.Link(server.endpoint)

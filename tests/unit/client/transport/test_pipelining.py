@@ -92,12 +92,6 @@ def test_the_end_of_a_stream_leaves_outcomes_unknown() -> None:
     assert not sent.late(UNKNOWN).surely_not_applied and unsent.late(UNKNOWN).surely_not_applied
 
 
-def test_a_node_without_pipelines_differs_from_an_unknown_method() -> None:
-    stream, other = Failure(Code.UNIMPLEMENTED), Failure(Code.UNAVAILABLE)
-    assert pipelining.unsupported(stream, stream)
-    assert not pipelining.unsupported(None, stream) and not pipelining.unsupported(other, stream)
-
-
 def test_silence_counts_from_the_request_or_the_last_reply() -> None:
     calls = PipelinedCalls[str]()
     assert calls.silent_s(50) == 0
