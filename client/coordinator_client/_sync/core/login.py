@@ -25,8 +25,7 @@ _NO_TIME = Failure(Code.DEADLINE_EXCEEDED, "the login took too long", metadata={
 class Login:
     """The login of a client, which all its calls and streams share.
 
-    If authentication is off in the cluster, or the node's release does not support users yet, there is no token, and
-    none is needed.
+    If authentication is off in the cluster, there is no token, and none is needed.
     """
 
     def __init__(self, credentials: Credentials) -> None:
@@ -199,8 +198,7 @@ class Login:
             reply = self._request_token(link, timeout_s)
         except CallFailed as failed:
             failure = failed.failure
-            off = failure.reason == "AUTHENTICATION_OFF"
-            if not off and failure.code is not Code.UNIMPLEMENTED:
+            if failure.reason != "AUTHENTICATION_OFF":
                 if failure.code is Code.UNAUTHENTICATED:
                     self._refused_until_s = io.now_s() + REFUSED_S
                 # The call that needed the login was not sent.

@@ -185,11 +185,6 @@ async def test_a_user_is_no_error_while_authentication_is_off(guarded: Stage) ->
         assert not (await client.auth_status()).enabled
 
 
-async def test_a_user_is_no_error_for_members_without_users(stage: Stage) -> None:
-    async with aio.connect(stage.addresses, user="ann", password="x") as client:
-        await client.put("/a", "1")
-
-
 @pytest.mark.ci
 async def test_a_watch_ends_when_the_right_is_revoked(root: aio.Client, ann: aio.Client) -> None:
     async with ann.watch("/a/", prefix=True) as watch:
