@@ -269,11 +269,6 @@ class _StreamHandler:
         might take years to reach it.
         """
         node = self._node
-        if 0 < create.start_revision < node.state.compacted_revision and not create.seen_revision:
-            # The start revision is compacted, which is typical after a restore from a backup. Let the watch fail for
-            # that reason, even if the cluster id differs too. Clients of earlier releases reload their cached data
-            # after a compaction error, but give up after a cluster mismatch.
-            return
         self._check_cluster(create.cluster_id)
         seen = create.seen_revision if create.cluster_id else 0
         # Catch up with the leader before refusing, because this member may lag or not know its cluster id yet.

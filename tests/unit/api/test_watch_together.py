@@ -112,11 +112,9 @@ async def test_the_seen_revision_is_checked_before_waiting(api: Api) -> None:
         grouped=True,
     )
     assert (await client.next()).created.start_revision == revision + 2
-    # Clients of earlier releases restart a view if told that history was compacted. Any other reason would make them
-    # end the view.
+    # A revision of another cluster is refused as such, even if this cluster has compacted one of the same number.
     compact = kv_pb2.CompactRequest(revision=revision)
     await api.call("KV/Compact", compact, kv_pb2.CompactResponse)
     await client.create(selector=key("/a"), start_revision=2, cluster_id=12345, grouped=True)
-    assert (await client.next()).WhichOneof("response") == "created"
-    assert (await client.next()).canceled.reason == watch_pb2.WatchCanceled.REASON_COMPACTED
+    assert (await client.next()).canceled.reason == watch_pb2.WatchCanceled.REASON_CLUSTER
     await client.done()

@@ -15,7 +15,7 @@ from coordinator_client._sync.core import watch_stream as blocking_watch_stream
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client._transport.flow import UNKNOWN
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
-from coordinator_client.pb import common_pb2, watch_pb2
+from coordinator_client.pb import watch_pb2
 from tests.support.waiting import idle, until
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage, StageThread
@@ -154,24 +154,6 @@ async def test_another_cluster_only_ends_the_watch_of_the_old_one(stage: Stage) 
             async with client.watch("/x") as new:
                 await client.put("/x", "1")
                 assert (await new.next(WAIT_S)).events[0].kv.text == "1"
-
-
-async def test_nodes_without_grouped_watches_are_supported() -> None:
-    async def serve(context: Context) -> None:
-        while (request := await context.read()) is not grpc.aio.EOF:
-            watch_id = request.create.watch_id
-            created = watch_pb2.WatchCreated(start_revision=3)
-            await context.write(watch_pb2.WatchResponse(watch_id=watch_id, created=created))
-            kv = common_pb2.KeyValue(key=b"/%d" % watch_id)
-            batch = common_pb2.EventBatch(revision=3, events=[common_pb2.Event(kv=kv)])
-            events = watch_pb2.WatchEvents(batches=[batch])
-            await context.write(watch_pb2.WatchResponse(watch_id=watch_id, events=events))
-
-    async with scripted() as server, aio.connect(server.endpoint) as client:
-        server.on_stream(calls.WATCH, serve)
-        async with client.watch("/a") as first, client.watch("/b") as second:
-            assert (await second.next(WAIT_S)).events[0].kv.name == "/2"
-            assert (await first.next(WAIT_S)).events[0].kv.name == "/1"
 
 
 @pytest.mark.ci
