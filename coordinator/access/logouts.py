@@ -37,7 +37,7 @@ RETRY_S = 1.0
 TOKEN_SIZE_BYTES_MAX = 4096
 
 _Serials = dict[int, list[bytes]]
-"""The `Claims.serial` of ended logins in ascending order, by `Claims.kind`."""
+"""The `Claims.id` of ended logins in ascending order, by `Claims.kind`."""
 _decode = msgspec.msgpack.Decoder(_Serials).decode
 
 
@@ -64,9 +64,9 @@ class _Ended:
 
     def includes(self, claims: tokens.Claims) -> bool:
         serials = self.serials.get(claims.kind, [])
-        place = bisect_left(serials, claims.serial)
+        place = bisect_left(serials, claims.id)
         is_older = place == 0 and len(serials) >= LOGINS_MAX
-        return is_older or claims.serial in serials[place : place + 1]
+        return is_older or claims.id in serials[place : place + 1]
 
     def read(self, kv: KeyValue) -> None:
         if kv.mod_revision != self.read_revision:
@@ -122,7 +122,7 @@ class Logouts:
         if claims is None or (ended := self._current(key := logouts_key(claims.user))) is None:
             return None
         if not ended.includes(claims):
-            ended.add({claims.kind: [claims.serial]})
+            ended.add({claims.kind: [claims.id]})
             client = host_of(CLIENT.get())
             self._record(Event(kind=CHANGE, action="log out", user=claims.user, client=client))
             self.on_change({claims.user})

@@ -27,8 +27,6 @@ CACHED_MAX = 10_000
 class Kind(enum.IntEnum):
     """Where a login was made."""
 
-    UNKNOWN = 0
-    """On a member of a release whose tokens name no kind. It may be the login of an etcd client."""
     NATIVE = 1
     ETCD = 2
     INTERNAL = 3
@@ -36,19 +34,14 @@ class Kind(enum.IntEnum):
 
 
 class Claims(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What a token says. Older releases write only the fields without a default, and ignore the others."""
+    """What a token says. A ticket (`issue_ticket`) has only the fields without a default."""
 
     user: str
     epoch: int
     expires_ms: int
-    kind: int = Kind.UNKNOWN
+    kind: int = 0
     id: bytes = b""
-    """The store's revision at the login, followed by random bytes."""
-
-    @property
-    def serial(self) -> bytes:
-        """Tells a user's logins of one kind apart, and sorts them by age."""
-        return self.id or self.expires_ms.to_bytes(8)
+    """The store's revision at the login, followed by random bytes. It tells logins apart, and sorts them by age."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -177,7 +170,7 @@ class TokenVerifier:
         if claims is None:
             found = api_token_with(accounts, token, self._now_ms())
             return None if found is None else found[0]
-        tolerated = past_expiry and claims.kind in (Kind.ETCD, Kind.UNKNOWN)
+        tolerated = past_expiry and claims.kind == Kind.ETCD
         if claims.expires_ms <= self._now_ms() and not tolerated:
             return None
         return None if self._logged_out(claims) else claims.user

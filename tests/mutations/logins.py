@@ -31,7 +31,7 @@ MUTATIONS = [
     of_access(
         "only-etcd-logins-pass-expiry",
         "tokens",
-        " and claims.kind in (Kind.ETCD, Kind.UNKNOWN)",
+        " and claims.kind == Kind.ETCD",
         "",
         STREAMS,
     ),

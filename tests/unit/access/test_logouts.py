@@ -2,7 +2,6 @@
 
 import asyncio
 
-import msgspec
 import pytest
 
 from coordinator.access import api_tokens, logouts, tokens
@@ -91,15 +90,6 @@ async def test_simultaneous_logouts_all_count_and_share_their_writes(members: Me
 
     await asyncio.gather(*(log_out(members.log_in(), n % 3) for n in range(60)))
     assert members.state.get(KEY).version < 10
-
-
-async def test_the_expired_token_of_an_older_release_can_be_logged_out(members: Members) -> None:
-    epoch = members.state.accounts.user("ann").epoch
-    one, other = (
-        tokens.seal(b"secret", msgspec.msgpack.encode(("ann", epoch, ms))) for ms in (2, 1)
-    )
-    await members.log_out(one)
-    assert (members.accept(one), members.accept(other)) == ({False}, {True})
 
 
 async def test_the_bound_revives_nothing_and_spares_others(members: Members, monkeypatch) -> None:
