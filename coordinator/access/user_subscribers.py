@@ -296,8 +296,7 @@ class UserSubscribers:
         require()
         for member in members:
             if (report := reports.get(member.id)) is None:
-                older = member.id in reports
-                self._missing[member.name] = "runs an older release" if older else "did not answer"
+                self._missing[member.name] = "did not answer"
                 continue
             if report.more:
                 self._missing[member.name] = "has more subscribers than it can report"

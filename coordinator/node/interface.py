@@ -577,11 +577,8 @@ class UncheckedNode(Node, Protocol):
 
     async def subscribers(
         self, question: SubscriberQuestion, timeout_s: float
-    ) -> Mapping[int, SubscriberReport | None]:
-        """Asks all members which of their clients watch a service, and returns the timely replies by member id.
-
-        The value is None for a member of an earlier release, which makes no such reports.
-        """
+    ) -> Mapping[int, SubscriberReport]:
+        """Asks all members which of their clients watch a service, and returns the timely replies by member id."""
         ...
 
     def report_subscribers_with(

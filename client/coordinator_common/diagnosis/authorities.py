@@ -14,11 +14,6 @@ def files_of(vitals: Vitals) -> Mapping[str, Certificate]:
     return {each.setting: each for each in vitals.certificates}
 
 
-def reports_trust(vitals: Vitals) -> bool:
-    """Returns whether a member runs a version that reports its CAs, settings and revocations."""
-    return bool(vitals.settings)
-
-
 def trusted(vitals: Vitals, setting: str) -> tuple[str, ...]:
     """Returns the CAs in the member's CA file, the oldest first. `setting` is the setting that names the file."""
     file = files_of(vitals).get(setting)

@@ -135,11 +135,9 @@ class _Case:
         ]
 
     @property
-    def trusting(self) -> dict[str, Vitals]:
-        """Each member's report, by name. Members whose version is too old to report CAs and settings are left out."""
-        return {
-            each.name: vitals for each, vitals in self.running if authorities.reports_trust(vitals)
-        }
+    def reports(self) -> dict[str, Vitals]:
+        """The complete reports, by the name of their member."""
+        return {each.name: vitals for each, vitals in self.reporting}
 
     @property
     def has_majority(self) -> bool:
@@ -309,7 +307,7 @@ def _lag(case: _Case) -> _Found:
 def _versions(case: _Case) -> _Found:
     """Warns if members run different versions.
 
-    An upgrade that is not finalized is an `info`, and so are members whose version reports too little for some checks.
+    An upgrade that is not finalized is an `info`, and so are members of which only the status could be read.
     """
     names: defaultdict[str, list[str]] = defaultdict(list)
     for each, vitals in case.running:
@@ -341,7 +339,7 @@ def _versions(case: _Case) -> _Found:
         yield (
             "info",
             "",
-            f"Clocks, disk latency, certificates and backups were not checked on {_listed(silent)}.",
+            f"Clocks, disk latency, certificates, settings and backups were not checked on {_listed(silent)}.",
             "Only the status of these members could be read. Run `coordctl doctor` again.",
         )
 
@@ -709,7 +707,7 @@ def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
 
 
 def _roots_beside_intermediates(case: _Case) -> _Found:
-    files = (each for vitals in case.trusting.values() for each in vitals.certificates)
+    files = (each for vitals in case.reports.values() for each in vitals.certificates)
     for setting, parents, intermediates in sorted(
         {(each.setting, each.parents, each.intermediates) for each in files if each.parents}
     ):
@@ -731,7 +729,7 @@ def _authorities(case: _Case) -> _Found:
     step. If a file contains a root beside an intermediate, an `info` says whom that lets in.
     """
     yield from _roots_beside_intermediates(case)
-    members, step = case.trusting, "coordinator certs replace-authority DIR"
+    members, step = case.reports, "coordinator certs replace-authority DIR"
     for name, vitals in members.items():
         if any(each.revoked for each in vitals.certificates):
             yield (
@@ -785,7 +783,7 @@ def _settings(case: _Case) -> _Found:
     """Warns if the members differ in a setting that must agree, such as `login_required`, `consul_prefix` or
     `state_size_bytes_max`.
     """
-    members = case.trusting
+    members = case.reports
     for setting in sorted({name for each in members.values() for name in each.settings}):
         values = {
             name: each.settings[setting] or "empty"
@@ -799,14 +797,6 @@ def _settings(case: _Case) -> _Found:
                 f"The members differ in `{setting}`: {_by_value(values)}.",
                 "Give all nodes the same value, and restart them one at a time.",
             )
-    if members and (old := [each.name for each, _ in case.running if each.name not in members]):
-        yield (
-            "info",
-            "",
-            f"Authorities and settings were not compared with {_listed(old)}, where `coordctl cert revoke` has no "
-            "effect either.",
-            "Upgrade these nodes.",
-        )
 
 
 def _by_value(values: Mapping[str, str]) -> str:

@@ -116,7 +116,7 @@ class Subscribers:
         """The member's replicated state, in which callers look up the sessions of subscribers."""
         return self._node.state
 
-    async def ask(self, service: str, user: str) -> Mapping[int, SubscriberReport | None]:
+    async def ask(self, service: str, user: str) -> Mapping[int, SubscriberReport]:
         """Asks all members for their subscribers of a service; see `UncheckedNode.subscribers`.
 
         Raises RequestError if the user already has too many such requests under way.

@@ -57,11 +57,8 @@ class ClusterClock:
         self._state = state
         self._member_id = member_id
         self._loop = asyncio.get_running_loop()
-        self._bases: dict[int, float | None] = {}
-        """The clock bases of the other voters that have answered, by id, including voters that are down now.
-
-        A base is None if the voter runs a release that does not report its time.
-        """
+        self._bases: dict[int, float] = {}
+        """The clock bases of the other voters that have answered, by id, including voters that are down now."""
         self._asked: dict[int, tuple[int, float]] = {}
         """By member: the number of the open question, and when it was sent."""
         self._number = secrets.randbits(62)
@@ -174,7 +171,7 @@ class ClusterClock:
     def answered(self, member: int, message: Progress) -> None:
         """Records the clock in another member's reply, and recomputes the cluster's time."""
         number, asked_at = self._asked.get(member, (None, 0.0))
-        if number != message.number:
+        if number != message.number or message.time_s is None:
             return
         del self._asked[member]
         now = self._loop.time()
@@ -182,8 +179,7 @@ class ClusterClock:
             self._ask_at = min(self._ask_at, now + RETRY_S)
             if member in self._bases:
                 return
-        wall_s = message.time_s
-        self._bases[member] = None if wall_s is None else wall_s - (asked_at + now) / 2
+        self._bases[member] = message.time_s - (asked_at + now) / 2
         self._decide()
         # Only warn about this machine's clock once at least half of the voters' answers are new. All clocks may have
         # been set at the same time, and old answers would then make this machine's clock look wrong.
@@ -196,7 +192,7 @@ class ClusterClock:
         voters = {peer.id for peer in self._consensus.members if peer.voter}
         self._bases = {member: base for member, base in self._bases.items() if member in voters}
         heard = self._bases | ({self._member_id: self._own_s} if self._member_id in voters else {})
-        bases = sorted(base for base in heard.values() if base is not None) or [self._own_s]
+        bases = sorted(heard.values()) or [self._own_s]
         # With an even number of clocks, there are two medians. Choose the one that is closer to the time used so far.
         last_s = self._state.time.time_ms / 1000 - now if self._agreed_s is None else self._agreed_s
         middle = bases[(len(bases) - 1) // 2], bases[len(bases) // 2]

@@ -73,16 +73,13 @@ async def examine(
             await measures.probe_lookups(timeout_s)
         asked_s = time.time()
         reply = await progress.ask_for_vitals(peer.id, timeout_s)
-        if reply is None:
+        if reply is None or reply.vitals is None:
             return found
         applied.append(reply.applied_index)
         found.lag = max(0, commit_index - reply.applied_index)
-        found.vitals = reply.vitals or Vitals(
-            version=reply.figures.version if reply.figures else ""
-        )
-        if reply.vitals is not None:
-            found.clock_error_s = abs(time.time() - asked_s) / 2
-            found.clock_offset_s = reply.vitals.time_s - asked_s - found.clock_error_s
+        found.vitals = reply.vitals
+        found.clock_error_s = abs(time.time() - asked_s) / 2
+        found.clock_offset_s = reply.vitals.time_s - asked_s - found.clock_error_s
         return found
 
     members = await asyncio.gather(*map(ask, node.members()))

@@ -101,19 +101,16 @@ class MemberPolls:
         return {self._member_id: self._figures(), **others}
 
     async def ask_for_vitals(self, member: int, timeout_s: float) -> Progress | None:
-        """Asks one member for its vitals and figures. Returns its reply, or None if no reply arrives in time.
-
-        The reply of an earlier release may lack the vitals or the figures.
-        """
+        """Asks one member for its vitals. Returns its reply, or None if no reply arrives in time."""
         self._number += 1
-        question = ProgressQuestion(self._number, figures=True, vitals=True)
+        question = ProgressQuestion(self._number, vitals=True)
         if member == self._member_id:
             return self.own(question)
         return await self._ask_one(member, question, timeout_s)
 
     async def ask_for_subscribers(
         self, wanted: SubscriberQuestion, timeout_s: float
-    ) -> Mapping[int, SubscriberReport | None]:
+    ) -> Mapping[int, SubscriberReport]:
         """See `UncheckedNode.subscribers`."""
 
         async def ask(member: int) -> Progress | None:
@@ -125,7 +122,7 @@ class MemberPolls:
 
         members = [peer.id for peer in self._consensus.members]
         replies = zip(members, await asyncio.gather(*map(ask, members)), strict=True)
-        return {member: reply.subscribers for member, reply in replies if reply is not None}
+        return {id: each.subscribers for id, each in replies if each and each.subscribers}
 
     async def delegate(
         self, member: int, question: Delegated, timeout_s: float

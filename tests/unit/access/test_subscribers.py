@@ -5,7 +5,6 @@ import contextlib
 from unittest.mock import Mock
 
 import grpc
-import msgspec
 import pytest
 
 from coordinator.access.control import AccessControl
@@ -243,10 +242,7 @@ async def members():
 
 
 @pytest.mark.virtual_clock
-async def test_members_that_are_silent_old_or_faulty_are_named(members):
-    class OldQuestion(msgspec.Struct, array_like=True, tag="p"):
-        number: int
-
+async def test_members_that_are_silent_or_faulty_are_named(members):
     for member in range(3):
         members.look_up(member, f"10.0.0.{member}")
     found = await members.ask()
@@ -256,9 +252,7 @@ async def test_members_that_are_silent_old_or_faulty_are_named(members):
     def tap(origin: int, member: int, payload: bytes) -> bool:
         message = decode_message(payload)
         if member == 2 and isinstance(message, ProgressQuestion) and message.subscribers:
-            # Decode the question like an older member, which does not know the newer fields.
-            number = msgspec.msgpack.decode(payload, type=OldQuestion).number
-            reply = encode_message(Progress(number, 0, subscribers=report))
+            reply = encode_message(Progress(message.number, 0, subscribers=report))
             members.bus.nodes[0].message_received(2, reply)
             return False
         return member != 3 or not isinstance(message, ProgressQuestion)
@@ -266,7 +260,7 @@ async def test_members_that_are_silent_old_or_faulty_are_named(members):
     members.bus.tap = tap
     found = await members.ask()
     assert [each.address for each in found.subscribers] == ["10.0.0.0"]
-    assert found.coverage.missing == {"b": "runs an older release", "c": "did not answer"}
+    assert found.coverage.missing == {"b": "did not answer", "c": "did not answer"}
     report = SubscriberReport((b"\xc1",))
     assert (await members.ask()).coverage.missing["b"] == "sent an invalid answer"
 

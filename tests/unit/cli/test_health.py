@@ -356,17 +356,28 @@ def test_lag(examined: ExaminedCluster, name: str) -> None:
     assert f"{name} is 1,001 log entries behind" in examined.finds(1, f"warning lag {name}")
 
 
-def test_a_member_of_an_older_version(examined: ExaminedCluster) -> None:
+def test_a_member_of_which_only_the_status_is_known() -> None:
+    whole = rules.Vitals(version="1.0.0", format=5, settings={"consul_prefix": "/consul/"})
+    members = tuple(
+        rules.ExaminedMember(id=number, name=name, voter=True, vitals=vitals)
+        for number, name, vitals in ((1, "a", whole), (2, "b", rules.Vitals(version="1.0.0")))
+    )
+    found = rules.diagnose(rules.Examination(node="a", leader="a", members=members), {}).findings
+    (finding,) = (each for each in found if each.check in ("versions", "settings", "authorities"))
+    assert finding.severity == "info" and "were not checked on b" in finding.problem
+
+
+def test_a_member_of_another_version(examined: ExaminedCluster) -> None:
     def answer(member: int, question: ProgressQuestion) -> None:
         reply = examined.c._health.polls.own(question)
-        figures = reply.figures and msgspec.structs.replace(reply.figures, version="0.1.0")
-        reply = msgspec.structs.replace(reply, figures=figures, vitals=None)
+        vitals = reply.vitals and msgspec.structs.replace(reply.vitals, version="9.0.0")
+        reply = msgspec.structs.replace(reply, vitals=vitals)
         examined.c._consensus.send(member, encode_message(reply))
 
     examined.c._receivers[ProgressQuestion] = answer
     found = examined.over_http()
-    assert brief(found) == ["warning versions", "info versions"]
-    assert "0.1.0 on c" in found["findings"][0]["problem"]
+    assert brief(found) == ["warning versions"]
+    assert "9.0.0 on c" in found["findings"][0]["problem"]
 
 
 def test_a_clock_that_is_no_number_is_refused(examined: ExaminedCluster) -> None:
@@ -537,7 +548,6 @@ def test_chains_of_a_company(examined: ExaminedCluster, tmp_path: Path) -> None:
     own = Issued("n1", issuing)
     encryption = Encryption(*install(tmp_path, [Issued("n1", issuing, FUTURE)], issuing))
     for node in examined.bus.nodes:
-        node.measures.settings = {"consul_prefix": "/consul/"}
         node.measures.certificates = partial(certificates_of, encryption, None)
 
     def on_all(severity: str) -> list[str]:
@@ -575,7 +585,6 @@ def test_a_short_serial_number_is_revoked_with_a_note(
     root = Issued("Root CA")
     encryption = Encryption(*install(tmp_path, [Issued("n1", root)], root))
     for node in examined.bus.nodes:
-        node.measures.settings = {"consul_prefix": "/consul/"}
         node.measures.certificates = partial(certificates_of, encryption, None)
         node.measures.revocations_revision = lambda: 1_000_000
     said = examined.run("cert", "revoke", "--serial", "10:00", "--serial", "AB" * 16).stderr
@@ -612,7 +621,7 @@ def test_settings_and_authorities_that_differ(examined: ExaminedCluster) -> None
         trust(node, "old", "old")
     for node in (examined.a, examined.b):
         node.measures.settings = {"consul_prefix": "/consul/"}
-    assert "not compared with c" in examined.finds(0, "info settings")
+    examined.finds(0)
     examined.c.measures.settings = {"consul_prefix": "/kv/", "zookeeper_prefix": "/zk"}
     assert "/consul/ on a and b; /kv/ on c" in examined.finds(1, "warning settings")
     examined.c.measures.settings = examined.a.measures.settings
