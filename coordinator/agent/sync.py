@@ -181,7 +181,7 @@ class Sync:
         if reply.status == 404:
             raise Unavailable(
                 "the server does not know the requests of agents (404): it is not the `consul_address` of a "
-                "Coordinator node, or its release has no agents"
+                "Coordinator node"
             )
         return reply.checked()
 

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from coordinator.tools.marks import BRIDGED, IMPORTED
-from coordinator.tools.migration.consul_api import Api, Rejected
+from coordinator.tools.migration.consul_api import Api
 from coordinator.tools.migration.systems import (
     Action,
     Outcomes,
@@ -236,7 +236,7 @@ class Instances:
             if not trial:
                 self._write(step.content)
             elif step.action is not Action.DELETE:
-                self._try_out(step.content.requests[0][1])
+                self._target.ask("PUT", "coordinator/try-register", step.content.requests[0][1])
 
         return write_in_groups(([step] for step in steps), write)
 
@@ -256,16 +256,6 @@ class Instances:
         found = self._target.optional(f"catalog/node/{quote(node, safe='')}")
         if isinstance(found, dict) and not found.get("Services"):
             self._target.ask("PUT", "catalog/deregister", {"Node": node})
-
-    def _try_out(self, body: object) -> None:
-        try:
-            self._target.ask("PUT", "coordinator/try-register", body)
-        except Rejected as refusal:
-            if refusal.status == 404:
-                raise Refused(
-                    f"{self._target.name} is too old to tell whether it takes it"
-                ) from None
-            raise
 
     def views(self, omissions: list[str]) -> Iterator[View | Unseen]:
         originals, copies, _ = self._both(omissions)

@@ -22,7 +22,7 @@ from coordinator_common.names import NAMES, literal
 CALL_S = 30.0
 SESSION_S = 30.0
 REQUEST_SIZE_BYTES_DEFAULT = (1 << 20) - 1
-"""The default limit on the size of a request, in both ZooKeeper and Coordinator."""
+"""The default limit on the size of a request, in ZooKeeper."""
 BUILT_IN = "/zookeeper"
 _LOST = (
     exceptions.ConnectionLoss,
@@ -119,13 +119,13 @@ class Ensemble:
         return answer
 
     def limits(self) -> dict[str, int]:
-        """Returns Coordinator's size limits, or {} if its release does not report them. Raises StoreError."""
+        """Returns Coordinator's size limits. Raises StoreError."""
         try:
             told: dict[str, int] = json.loads(self.result(self.send(Op.LIMITS)))
         except Refused as refusal:
             if isinstance(refusal.__cause__, exceptions.NoAuthError):
                 raise StoreError(f"{self.name} {_NO_IMPORT}") from None
-            return {}
+            raise StoreError(f"{refusal}: --to must name Coordinator's zookeeper_address") from None
         return told
 
     def sync(self) -> None:

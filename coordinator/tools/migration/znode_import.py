@@ -1,7 +1,6 @@
 """Writes znodes into Coordinator, with their versions, times and sequence numbers."""
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 
 from kazoo import exceptions
 
@@ -10,7 +9,7 @@ from coordinator.gateways.zookeeper.requests import Restore, encode_restore
 from coordinator.state.model import Acl
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import DEPTH_MAX, is_path
-from coordinator.tools.migration.ensemble import REQUEST_SIZE_BYTES_DEFAULT, Ensemble, Znode
+from coordinator.tools.migration.ensemble import Ensemble, Znode
 from coordinator.tools.migration.systems import Refused, Space, Step, StoreError
 from coordinator.tools.migration.znodes import TOGETHER, created_below
 
@@ -48,9 +47,8 @@ class Restorer:
         self._target, self._warn = target, warn
         self._limits = target.limits()
 
-    def space(self) -> Space | None:
-        limits = self._limits
-        return Space(limits["state_size_bytes"], limits["state_size_bytes_max"]) if limits else None
+    def space(self) -> Space:
+        return Space(self._limits["state_size_bytes"], self._limits["state_size_bytes_max"])
 
     def plan(self, step: Step, path: str, wanted: Znode, found: Znode | None) -> bool:
         request, stat = _request(path, wanted), wanted.stat
@@ -73,8 +71,7 @@ class Restorer:
         if acls.to_store(acl, ()) is None:
             schemes = ", ".join(sorted({each.scheme for each in acl}))
             raise Refused(f"its ACL is too long, or not valid in {self._target.name} ({schemes})")
-        if self._limits:
-            self._check_size(request)
+        self._check_size(request)
         return False
 
     def _check_size(self, request: Restore) -> None:
@@ -95,15 +92,11 @@ class Restorer:
         size = 0
         for path, znode in znodes:
             body = encode_restore(_request(path, znode))
-            risky = not self._limits and HEADER_BYTES + len(body) > REQUEST_SIZE_BYTES_DEFAULT
-            if risky or len(batch) == TOGETHER or size > BATCH_SIZE_BYTES_MAX:
+            if len(batch) == TOGETHER or size > BATCH_SIZE_BYTES_MAX:
                 yield from self._send(batch)
                 batch, size = [], 0
-            if risky:
-                yield self._send_alone(body)
-            else:
-                batch.append(body)
-                size += len(body)
+            batch.append(body)
+            size += len(body)
         yield from self._send(batch)
 
     def _send(self, bodies: Sequence[bytes]) -> Iterator[Refused | None]:
@@ -120,12 +113,3 @@ class Restorer:
                 yield Refused("its parent is left out") if orphan else refusal
             else:
                 yield None
-
-    def _send_alone(self, body: bytes) -> Refused | None:
-        send = partial(self._target.send, Op.RESTORE, body)
-        try:
-            size = HEADER_BYTES + len(body)
-            self._target.unless_too_large(size, "zookeeper_request_size_bytes_max", send)
-        except Refused as refusal:
-            return refusal
-        return None
