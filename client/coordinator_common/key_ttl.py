@@ -3,5 +3,5 @@
 MARK = ("purpose", "the TTL of a key")
 """The name and value of the metadata entry. The leader ends a session with this entry once it owns no key.
 
-Clients of earlier releases store the same entry, so it must not change.
+Stored sessions and the clients of 0.8.0 have the same entry, so it must not change.
 """

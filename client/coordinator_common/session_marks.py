@@ -1,6 +1,6 @@
 """The metadata that tells what a session is for. Its writers share it with the server's `ways_out/rules.py`.
 
-Stored sessions and the clients of earlier releases carry the same values, so they must not change.
+Stored sessions and the clients of 0.8.0 carry the same values, so they must not change.
 """
 
 NUMBERED_WRITES = {"purpose": "numbered writes"}

@@ -1,8 +1,8 @@
 """Records which logins were logged out, so that all members refuse their tokens.
 
-Each user's record is one ordinary key, which members of older releases replicate, too. Clients with wide rights can
-write or delete that key. So the record is signed, and members merge each version into what they remember and write back
-what is missing. A record is deleted once a new password or secret, or the user's deletion, has ended its logins anyway.
+Each user's record is one ordinary key, which clients with wide rights can write or delete. So the record is signed, and
+members merge each version into what they remember and write back what is missing. A record is deleted once a new
+password or secret, or the user's deletion, has ended its logins anyway.
 """
 
 import asyncio

@@ -92,15 +92,9 @@ class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
     open: tuple[tuple[int, int], ...] = ()
     """The streams that are still open, in the same form; sent to a new leader."""
     renewed: tuple[int, ...] = ()
-    """The sessions that were recently renewed through the sender; sent to a new leader.
-
-    Members of earlier releases ignore it.
-    """
+    """The sessions that were recently renewed through the sender; sent to a new leader."""
     ended: tuple[int, ...] = ()
-    """The sessions for which a call that kept them alive has ended (`Node.call_ended`); sent to all members.
-
-    Members of earlier releases ignore this field.
-    """
+    """The sessions for which a call that kept them alive has ended (`Node.call_ended`); sent to all members."""
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):

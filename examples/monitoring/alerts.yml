@@ -295,7 +295,7 @@ groups:
           summary: "the quota of the {{ $labels.kind }} {{ $labels.name }} for {{ $labels.resource }} refuses requests"
           runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
-      # Nodes up to 0.6.0 only count their webhooks.
+      # A webhook whose id was chosen by writing its key has no series of its own, and is only counted.
       - alert: CoordinatorWebhooksFail
         expr: >-
           max by (job, webhook) (coordinator_webhook_stuck{state="failing"})

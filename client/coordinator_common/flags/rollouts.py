@@ -220,8 +220,7 @@ def overruled(versions: Sequence[Rollout]) -> Rollout | None:
     If so, returns the stopped rollout, which must be stored instead. Returns None if the steps may be taken.
 
     `versions` has the newest first. The newest version alone may not show that the schedule was stopped: a direct write
-    of the flag's key can erase that fact, and earlier releases don't record it. So this function replays the writes in
-    their order through `keep_stopped`.
+    of the flag's key can erase that fact. So this function replays the writes in their order through `keep_stopped`.
     """
     if not versions or not versions[0].steps:
         return None

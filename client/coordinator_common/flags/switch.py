@@ -2,8 +2,7 @@
 
 A flag is switched off by wrapping its targeting rule in another rule, called the switch: `{"if": ["switched off",
 VARIANT, RULE]}`. The condition is a non-empty string, so it is always true. Every evaluator, including flagd, therefore
-gives everybody VARIANT. The original RULE is kept for when the flag is switched on again. The switch is not a separate
-field, because earlier releases drop unknown fields when they rewrite a definition.
+gives everybody VARIANT. The original RULE is kept for when the flag is switched on again.
 
 If the flag has neither a rule nor a rollout, switching it on or off also sets its `defaultVariant`, provided that it
 has an on variant. Repeating a switch writes nothing. `flag import` replaces the switch of a flag that is both created

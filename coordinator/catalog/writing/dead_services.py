@@ -5,9 +5,6 @@ removal of the last instance (`departures.py`), and reports the death from then 
 comes first writes a record of the death. The same transaction moves the *cursor*, a key that names the last recorded
 death. A death at or before the cursor is only reported if it still has a record. So if a user dismisses a death, which
 deletes its record, the death does not come back when a member reads history again.
-
-The records and the cursor need only plain keys and transactions. So they also work in a cluster with members of older
-releases, even if one of those members is the leader.
 """
 
 from collections import Counter

@@ -27,7 +27,7 @@ log = structlog.get_logger()
 
 
 class Recorder:
-    """Records dead services. It runs on every member, as the leader may run an older release that records nothing."""
+    """Records dead services. It runs on every member, and whichever comes first writes the record."""
 
     def __init__(self, system: User, audit: AuditLog) -> None:
         self._node = system.node

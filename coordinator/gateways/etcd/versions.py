@@ -6,7 +6,4 @@ ETCD_VERSION = "3.7.4"
 With `RejectOldCluster`, the Go client refuses a server that is two minor versions older than the client.
 """
 CLUSTER_VERSION = "3.7.0"
-"""The etcd version that is reported for the whole cluster.
-
-Members that run earlier releases of Coordinator report 3.5, but they serve the same calls.
-"""
+"""The etcd version that is reported for the whole cluster."""

@@ -92,8 +92,6 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
 async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> web.StreamResponse:
     wanted = Wanted(service, prefix, query.tag, query.zone, audience_of(call, query.proxies))
     stale = False
-    # Clients ask for stale lists with a header instead of a query parameter, because nodes of earlier releases refuse
-    # unknown parameters.
     if call.request.headers.get(STALE) == "cut-off":
         stale = await last_lists.catch_up(call.node, call.caller.catalog, call.deadline_s())
     else:

@@ -126,8 +126,7 @@ class SubtreeService:
         try:
             await plan.check()
         except RequestError as error:
-            # Report a lack of space as refused keys, not as an error. Clients of older releases test a move with the
-            # dry run of a copy. The copy needs more space, so an error could make them give up a move that would fit.
+            # Report a lack of space as refused keys, not as an error, so that the dry run still shows its whole plan.
             if error.status is not Status.RESOURCE_EXHAUSTED or error.reason == "LIMIT_EXCEEDED":
                 raise
             plan.refuse_writes(error.message)

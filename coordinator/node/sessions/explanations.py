@@ -1,8 +1,7 @@
 """Explains why each session expired: when and where its last keep-alive arrived, and how its TTL was extended.
 
 The leader adds these facts to the command that ends the session, so every member learns them. They are not part of the
-state. A member only remembers the explanations from the entries that it applied most recently. Leaders of earlier
-releases send no explanations.
+state. A member only remembers the explanations from the entries that it applied most recently.
 """
 
 import asyncio

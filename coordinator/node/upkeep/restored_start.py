@@ -51,8 +51,7 @@ class ClockWait:
 def begin(consensus: Consensus, revision_before: int, revision: int) -> None:
     """Logs the first revision of the restored cluster, and writes a snapshot.
 
-    Earlier releases refuse the snapshot that the restore wrote. They accept the new snapshot, so the member can be
-    downgraded again.
+    The snapshot replaces the one that the restore wrote. Otherwise each restart would replay and log this beginning.
     """
     if revision != first_revision(revision_before, clock_us=0):
         log.info("the restored cluster begins", before=revision_before, revision=revision)

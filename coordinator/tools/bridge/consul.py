@@ -40,7 +40,7 @@ catalog gets a new address.
 STATUSES = ("passing", "warning", "critical")
 
 NO_PORTS = 'unknown field "Ports"'
-"""The error with which Consul before 1.22, and older Coordinator releases, refuse named ports."""
+"""The error with which Consul before 1.22 refuses named ports."""
 
 META_NAME = re.compile(r"(?!consul-)[A-Za-z0-9_-]{1,128}")
 META_VALUE_SIZE_BYTES_MAX = 512

@@ -368,7 +368,7 @@ class Service:
 
             change.put(file, programs.with_program(unit, program).encode(), 0o644)
             change.put(self._drop_in("hold"), _HOLD, 0o644)
-            # An earlier release may have installed a unit that can't reload.
+            # A switch keeps the installed unit, which can't reload if an earlier release has written it.
             if "\nExecReload=" in unit:
                 change.remove(self._drop_in("reload"))
             else:

@@ -1,7 +1,7 @@
 """Consul's anonymous token, which applies to callers who send no token. It is only stored while it has policies.
 
 Clients can't send the token's real secret. The token therefore applies only when this gateway substitutes it for a
-missing token. Other APIs, and members of older releases, still refuse callers without a token.
+missing token. Other APIs still refuse callers without a token.
 """
 
 from aiohttp import hdrs, web

@@ -162,7 +162,8 @@ class _Service(Document):
 class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
     """The body of `agent/service/register`.
 
-    Fields with default values are omitted when an agent saves a service, because older agents refuse unknown fields.
+    Fields with default values are omitted when an agent saves a service, so that an agent of the previous release,
+    which refuses unknown fields, can still read it.
     """
 
     name: str = ""

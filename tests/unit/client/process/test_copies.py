@@ -111,7 +111,7 @@ async def test_an_instance_stays_listed_under_a_new_session(stage, client):
 
 
 async def test_writes_without_a_nonce_are_told_apart_by_their_content(client):
-    """Earlier releases, and programs in other languages, send writes without a nonce."""
+    """Programs in other languages send writes without a nonce."""
 
     async def put(value, below=0):
         number = common_pb2.RequestId(session=session.id, sequence=1, acknowledged_below=below)

@@ -108,7 +108,7 @@ async def test_a_token_expires(consul, monkeypatch):
     restored = StateMachine()
     restored.restore(StateMachine.prepare([*consul.node.state.capture().encode()]))
     token = tokens.api_token_with(restored.accounts, SECRET, consul.node.clock.now_ms())[1]
-    assert token.hash != tokens.hash_of_secret(SECRET), "an older member would accept it for ever"
+    assert token.hash != tokens.hash_of_secret(SECRET), "the stored hash lacks the expiry"
 
     monkeypatch.setattr("coordinator.access.user_streams.CHECK_S_MAX", 0.01)
     watches = consul.node.watch_count
