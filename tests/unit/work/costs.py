@@ -2,6 +2,7 @@
 
 import contextlib
 import sys
+import threading
 import tracemalloc
 from dataclasses import dataclass
 
@@ -39,4 +40,4 @@ def measured(*errors, calls_max, bytes_max):
         sys.setprofile(None)
         cost.peak_bytes = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
-    assert cost.peak_bytes <= bytes_max
+    assert cost.peak_bytes <= bytes_max, f"{cost}, with the threads {threading.enumerate()}"
