@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from coordinator_common.addresses import bracketed
+from coordinator_common.pickling import PicklableError
 from coordinator_common.services.service_reader import ALIAS
 from coordinator_common.services.service_rules import ADDRESS_PATTERN, portable_id
 
@@ -42,7 +43,7 @@ _FRAMING = frozenset(
 """Headers that control how a request is transferred. A check can't set them."""
 
 
-class InvalidCheck(ValueError):
+class InvalidCheck(ValueError, PicklableError):
     """A field of a check is invalid. The message consists of `field`, `separator` and `fault`."""
 
     def __init__(self, field: str, fault: str, separator: str = " ") -> None:
