@@ -34,8 +34,6 @@ FOLLOWED_ELSEWHERE = {
     "test_turning_authentication_off_opens_nothing",
     "can only have a certificate": "cluster/test_trust.py::"
     "test_root_is_regained_with_a_machine_or_the_key_of_the_authority",
-    "this version would accept": "unit/tools/setup/test_systemd.py::"
-    "test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change",
 }
 """Refusals that another test provokes, and overcomes in the way that they advise."""
 
