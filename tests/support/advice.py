@@ -82,7 +82,6 @@ NO_REMEDIES = (
     "more keys may have been written",
     "with the same paths groups them",
     "looks for the cause",
-    "which can't tell; see",
     "shows later refusals",
     "has been changed again since",
     "already refusing before this change",

@@ -49,7 +49,9 @@ def test_unusable_addresses_can_be_read_but_not_registered(
         unconnected.set_service_proxies("web", [Instance("web", "p", address, 80)])
     # An earlier version may have stored such an address.
     value = json.dumps({"address": address, "port": 80}).encode()
-    read = Instance.from_json("web", "w-1", KeyValue(b"k", value, 1, 1, 1), InstanceState())
+    read = Instance.from_fields(
+        "web", "w-1", json.loads(value), KeyValue(b"k", value, 1, 1, 1), InstanceState()
+    )
     assert read.address == address
     stored = parse_instance("web", "w-1", StoredKeyValue(b"", value, 1, 1, 1, 0), PASSING)
     assert stored is not None and stored.address == address
