@@ -92,6 +92,14 @@ async def test_simultaneous_logouts_all_count_and_share_their_writes(members: Me
     assert members.state.get(KEY).version < 10
 
 
+async def test_the_expired_login_of_an_etcd_client_can_be_logged_out(members: Members) -> None:
+    one, other = (
+        tokens.issue(members.state.accounts, "ann", 1, lambda: 0, kind=Kind.ETCD) for _ in range(2)
+    )
+    await members.log_out(one)
+    assert (members.accept(one), members.accept(other)) == ({False}, {True})
+
+
 async def test_the_bound_revives_nothing_and_spares_others(members: Members, monkeypatch) -> None:
     monkeypatch.setattr(logouts, "LOGINS_MAX", 4)
     spared = [
