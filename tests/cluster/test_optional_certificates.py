@@ -180,6 +180,7 @@ def test_turning_authentication_off_opens_nothing(tmp_path):
         watch = enter(enter(cluster.connect(node=1, user="ann", password=PASSWORD)).watch("/a"))
         host, _, port = cluster.nodes[0].addresses["redis"].partition(":")
         tls = {"ssl": True, "ssl_ca_certs": str(cluster.authority.file), "socket_timeout": WAIT_S}
+        tls["ssl_exclude_verify_flags"] = [ssl.VERIFY_X509_STRICT]  # This CA has no `keyUsage`.
         publisher = enter(
             redis.Redis(host, int(port), username="ann", password=PASSWORD, retry=None, **tls)
         )
