@@ -70,6 +70,7 @@ TASKS = {
         "logout": "accounts:logout",
     },
     "Access and quotas": {
+        "access": "access.commands:access",
         "auth": "accounts:auth",
         "user": "accounts:user",
         "role": "accounts:role",

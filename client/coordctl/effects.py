@@ -7,6 +7,7 @@ from coordinator_client._model.operations import only_reads
 
 # fmt: off
 READING = (
+    "access export",
     "audit", "auth explain", "auth status", "cert list", "channels", "config diff", "config faults", "config history",
     "config list", "config show", "context list", "diff", "doctor", "du", "export", "flag evaluate", "flag export",
     "flag list", "flag show", "get", "history", "locks", "ls", "machine list", "machine show", "member list", "members",

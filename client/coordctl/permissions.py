@@ -5,7 +5,7 @@ grant.
 """
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,16 +24,18 @@ Span = tuple[bytes, bytes]
 """The key range of a permission. A role has at most one permission for each range."""
 
 
-def layout_of(client: Client) -> Layout:
-    """Returns the key prefixes under which the cluster stores ZooKeeper znodes and Consul keys.
-
-    The result is empty if no member reports them to this user, and the default prefixes then apply.
-    """
+def settings_of(client: Client) -> dict[str, str]:
+    """Returns the settings that all members must share. The result is empty if no member reports them to this user."""
     try:
         reports = [each.vitals.settings for each in examine(client).members if each.vitals]
     except errors.RequestRefused:  # The user may lack the right to examine the cluster.
         reports = []
-    return {name: each[name] for each in reports for name in LAYOUT if name in each}
+    return {name: value for each in reports for name, value in each.items()}
+
+
+def layout_of(client: Client) -> Layout:
+    """Returns the key prefixes of ZooKeeper znodes and Consul keys, as far as members report them."""
+    return {name: value for name, value in settings_of(client).items() if name in LAYOUT}
 
 
 def needed_for(purpose: Purpose, name: str = "", layout: Layout = LAYOUT) -> list[Permission]:
@@ -77,6 +79,15 @@ def spell_plain(permissions: Iterable[Permission]) -> list[str]:
     return [f"{each.access.value} {_keys(each)}" for each in permissions]
 
 
+def as_purposes(
+    permissions: Sequence[Permission], layout: Layout
+) -> tuple[list[held_purposes.Covered], list[Permission]]:
+    """Splits permissions into the purposes that they contain, and the remaining permissions."""
+    covered = list(filter(None, held_purposes.recognise(_held(permissions), layout)))
+    parts = {part for each in covered for part in _permissions(each.parts)}
+    return covered, [each for each in permissions if each not in parts]
+
+
 def spell(
     permissions: Iterable[Permission],
     layout: Layout = LAYOUT,
@@ -87,15 +98,15 @@ def spell(
     `names` maps normalized service names to the names to show.
     """
     places = {each: place for place, each in enumerate(dict.fromkeys(permissions))}
-    lines, left = [], set(places)
-    for purpose, name, parts in filter(None, held_purposes.recognise(_held(places), layout)):
+    covered, left = as_purposes(list(places), layout)
+    lines = []
+    for purpose, name, parts in covered:
         whole = _permissions(parts)
         if names and purpose.metavar == "SERVICE":
             name = names.get(name, name)
         value = f" {_quoted(name.encode(errors='surrogateescape'))}" if purpose.metavar else ""
         first = min(places[part] for part in whole if part in places)
         lines.append((first, f"--{purpose.option}{value}"))
-        left.difference_update(whole)
     lines += [(places[each], f"{each.access.value} {_keys(each)}") for each in left]
     return (line for _, line in sorted(lines))
 

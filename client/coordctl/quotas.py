@@ -49,6 +49,12 @@ def size(value: str) -> int | str:
     return arguments.number(int(found[1]) * _FACTORS[found[2]])
 
 
+def exact_size(size_bytes: int) -> int | str:
+    """Returns a size as `size` parses it, in the largest unit that loses nothing."""
+    factor, unit = max((each, unit) for unit, each in _UNITS.items() if size_bytes % each == 0)
+    return f"{size_bytes // factor}{unit}" if unit and size_bytes else size_bytes
+
+
 def named[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Adds the two arguments that identify a quota: the word `prefix` or `user`, and then that prefix or user name."""
     command = click.argument("name", type=arguments.key)(command)

@@ -45,23 +45,28 @@ def recognise(held: Held, layout: Layout) -> Iterator[Covered | None]:
     """
     left = dict(held)
     for purpose in PURPOSES:
+        lacking = set[str]()
         for keys in list(left):
             if keys in left and (purpose is not CONFIG or keys.key.startswith(CONFIGURATION)):
-                found = _with_part(purpose, keys, held, layout)
+                found = _with_part(purpose, keys, held, layout, lacking)
                 for part, access in found.parts.items() if found else ():
                     if left.get(part) == access:
                         del left[part]
                 yield found
 
 
-def _with_part(purpose: Purpose, keys: Keys, held: Held, layout: Layout) -> Covered | None:
+def _with_part(
+    purpose: Purpose, keys: Keys, held: Held, layout: Layout, lacking: set[str]
+) -> Covered | None:
+    """`lacking` collects the names for which the role does not have the purpose, so that each is tried only once."""
     for name in purpose.names_in(keys, layout):
-        with contextlib.suppress(InvalidArgument):
-            parts = purpose.grants(name, layout)
-            if parts.get(keys) == held[keys] and all(
-                held.get(part) == access for part, access in _added_to(held, parts).items()
-            ):
-                return Covered(purpose, name, parts)
+        if name not in lacking:
+            with contextlib.suppress(InvalidArgument):
+                parts = purpose.grants(name, layout)
+                if any(held.get(part) != each for part, each in _added_to(held, parts).items()):
+                    lacking.add(name)
+                elif parts.get(keys) == held[keys]:
+                    return Covered(purpose, name, parts)
     return None
 
 

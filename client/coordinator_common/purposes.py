@@ -222,14 +222,18 @@ TOPICS = Purpose(
     (*_folders("topics"), *_named("channels")),
     _word,
 )
+_FLAG_KEYS = ("/flags/{name}", "/flags/{name}.*", "/flags/{name}/*")
+_FLAG_REPORTS = _parts(
+    READ_WRITE, *(each.replace("/flags/", "/flags-evaluated/") for each in _FLAG_KEYS)
+)
+_CONFIG_REPORTS = _parts(
+    READ_WRITE, "/system/config/faults/{name}/*", "/system/config/programs/{name}/*"
+)
 FLAGS = Purpose(
     "flags",
     "NAME",
     "Permission to evaluate and change the feature flags whose name is NAME or starts with `NAME.` or `NAME/`.",
-    (
-        *_named("flags", "flags-evaluated"),
-        *_parts(READ_WRITE, "/flags/{name}/*", "/flags-evaluated/{name}/*"),
-    ),
+    (*_parts(READ_WRITE, *_FLAG_KEYS), *_FLAG_REPORTS),
     _word,
 )
 SETTINGS = Purpose(
@@ -240,7 +244,7 @@ SETTINGS = Purpose(
     (
         Part(READ_WRITE, "/config/{name}/*"),
         *_parts(READ, "/config/application/*", "/system/schemas/config/{name}/*"),
-        *_parts(READ_WRITE, "/system/config/faults/{name}/*", "/system/config/programs/{name}/*"),
+        *_CONFIG_REPORTS,
     ),
     _word,
 )
@@ -272,7 +276,7 @@ _OF_AN_APPLICATION = (
 APP = Purpose(
     "app",
     "NAME",
-    "All permissions that an application needs: access to the keys below /NAME/, and to the key "
+    "All permissions that the owners of an application need: access to the keys below /NAME/, and to the key "
     "/services/NAME/settings, which configures the service (its proxies, for example). This option also implies "
     f"{', '.join(f'--{each.option}' for each in _OF_AN_APPLICATION)}, each with NAME as its value.",
     (
@@ -282,7 +286,19 @@ APP = Purpose(
     ),
     _application,
 )
-PURPOSES = (APP, MACHINE, *_OF_AN_APPLICATION, DISCOVER_ALL, CONFIG)
+RUN = Purpose(
+    "run",
+    "APP",
+    "All permissions that a running program needs. This is --app without the right to change the application's "
+    "configuration, its feature flags, or the settings of its service.",
+    tuple(
+        part._replace(access=READ) if part.pattern in ("/config/{name}/*", *_FLAG_KEYS) else part
+        for part in APP.parts
+        if part.pattern != _SERVICE + services.SETTINGS
+    ),
+    _application,
+)
+PURPOSES = (APP, RUN, MACHINE, *_OF_AN_APPLICATION, DISCOVER_ALL, CONFIG)
 """All purposes. A purpose comes before the purposes that it contains."""
 
 _SUGGESTED = {
@@ -292,7 +308,7 @@ _SUGGESTED = {
 """The purposes that a permission error may suggest granting, by the kind of access that was denied.
 
 If a read was denied, the error suggests no purpose that also grants write access. Locks and queues are exceptions,
-because they can't be used without writing.
+because they can't be used without writing. For a program's reports on settings and flags, it suggests only `RUN`.
 """
 
 
@@ -318,9 +334,11 @@ def grant_for(access: str, keys: Keys) -> str:
     text = keys.key.decode(errors="replace")
     if len(text) > NAME_LENGTH_MAX or not text.isprintable() or "\ufffd" in text or text[:1] == "-":
         return ""
-    for purpose in _SUGGESTED[READ if access == READ else WRITE]:
+    reports = any(part.after_head(keys.key, LAYOUT) for part in (*_FLAG_REPORTS, *_CONFIG_REPORTS))
+    for purpose in (RUN,) if reports else _SUGGESTED[READ if access == READ else WRITE]:
         for part in purpose.parts:
             name = (part.after_head(keys.key, LAYOUT) or "").partition("/")[0].removesuffix(".")
+            name = name.partition(".")[0] if reports else name
             try:
                 granted = purpose.grants(name) if name else {}
             except InvalidArgument:

@@ -9,7 +9,7 @@ AGREED = frozenset(
         "tls_client_cert_optional",
         *("consul_prefix", "zookeeper_prefix", "zookeeper_services_path", "eureka_probes"),
         *("state_size_bytes_max", "disk_free_bytes_min", "peer_frame_size_bytes_max"),
-        *("request_size_bytes_max", "key_size_bytes_max"),
+        *("request_size_bytes_max", "key_size_bytes_max", "account_name_size_bytes_max"),
         *("guard_share_percent", "guard_instances_min", "guard_window_ms"),
     )
 )

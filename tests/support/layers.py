@@ -411,6 +411,7 @@ def on_core(folders: str, third_party: str = "") -> Allowed:
 
 CLIENT_PACKAGES = {
     "coordctl": allow(f"{LIBRARY} coordctl", "click google.protobuf msgspec rich"),
+    "coordctl.access": allow(f"{LIBRARY} coordctl", "click yaml"),
     "cli": allow("coordctl", ""),
     "coordinator_common": allow(SHARED, "grpc msgspec"),
     # These two are part of the state machine.

@@ -57,6 +57,11 @@ def read_yaml_as_json(text: str, versions_key: str) -> list[Value]:
     return list(_JsonReader(text, versions_key).documents())
 
 
+def read_yaml_as_text(text: str) -> list[Value]:
+    """Like `read_yaml`, but numbers and booleans stay the text that was typed. Use it for files of names."""
+    return list(_TextReader(text, as_written=False).documents())
+
+
 def scalar(text: str) -> str | int | float | bool | None:
     """Parses an unquoted YAML scalar as null, a boolean or a number. Any other text is returned unchanged."""
     if text in _NULLS:
@@ -233,6 +238,13 @@ class _Reader:
                 event, f"there are more than {VALUES_MAX} values, those of aliases included"
             )
         return size
+
+
+class _TextReader(_Reader):
+    """Reads `007` and `no` as text."""
+
+    def _scalar(self, event: Any) -> Value:
+        return None if super()._scalar(event) is None else str(event.value)
 
 
 class _JsonReader(_Reader):

@@ -133,15 +133,18 @@ def node_command(folder: Path, name: str, hosts: tuple[str, ...], days: int, for
 
 @certs.command("user")
 @in_folder
-@click.argument("name", callback=_checked(_check_user))
+@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=_checked(_check_user))
 @_validity(CERTIFICATE_DAYS)
 @force
-def user_command(folder: Path, name: str, days: int, force: bool) -> None:
-    """Creates the certificate of user NAME.
+def user_command(folder: Path, names: tuple[str, ...], days: int, force: bool) -> None:
+    """Creates a certificate for each user NAME.
 
     A user is a person or program that connects to the nodes as a client.
     """
-    _issue(folder, "user", name, (), days, force)
+    for name in () if force else names:
+        CertificateFolder(folder).refuse_existing(f"user-{name}")
+    for name in dict.fromkeys(names):
+        _issue(folder, "user", name, (), days, force)
 
 
 @certs.command("service")

@@ -98,6 +98,15 @@ def init(
     lines += [*notes, "", "Start each node:"]
     lines += [installation(folder, machine) for machine in machines]
     lines += ["", "Then use the cluster:", f"  coordctl --context {admin} status"]
+    lines += [
+        "",
+        "Describe your teams in a file, with `run: APP` for programs and `app: APP` for their owners:",
+        "  roles: {shop: {run: shop}, shop-owners: {app: shop}}",
+        "  users: {shop: [shop], ann: [shop-owners]}",
+        "Apply it, and make a certificate for each program:",
+        f"  coordctl --context {admin} access apply access.yaml",
+        f"  coordinator certs user {admin} shop",
+    ]
     echo_lines([*lines, "", *_dashboard_steps(folder / ADMIN, machines[0], certificate_optional)])
 
 

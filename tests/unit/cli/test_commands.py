@@ -21,7 +21,7 @@ def test_all_commands_exist_and_have_help(coordctl: Coordctl) -> None:
         "put get ls del watch txn session lock locks register services status members member move-leader"
         " snapshot drain maintenance deregister proxies history config flag login logout user role auth audit"
         " export import cp mv diff"
-        " du edit undo dismiss"
+        " du edit undo dismiss access"
         " publish subscribe channels webhook quota top token cert context upgrade doctor machine subscribers xds"
     )
     assert set(root.commands) == set(promised.split())

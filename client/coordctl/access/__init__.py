@@ -1,0 +1,1 @@
+"""Roles, users, single sign-on and quotas as one file: `coordctl access`."""

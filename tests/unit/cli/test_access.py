@@ -1,0 +1,288 @@
+"""`coordctl access`, against a cluster in this process."""
+
+import os
+import random
+
+import pytest
+import yaml
+
+from coordctl.access import checks, plan, rules
+from coordctl.permissions import covers, needed_for
+from coordinator.gateways.consul.acl import accounts as consul
+from coordinator.gateways.consul.acl.templates import IDENTITY
+from coordinator.settings.core import Limits
+from coordinator.shares.quotas import QUOTAS_MAX
+from coordinator.state import accounts
+from coordinator_client import Access, Client, Permission, errors
+from coordinator_common.prefixes import prefix_end
+from coordinator_common.purposes import APP, PURPOSES, RUN
+from tests.unit.cli.live import running
+
+FILE = """\
+roles:
+  owners:
+    app: shop
+    discover-all: true
+  shop:
+    run: shop
+    discover: [ledger, payments]
+    read:
+    - {key: /a, range-end: /m}
+    - {key: /motd}
+    - {prefix: /shared/}
+users:
+  ann: [owners]
+  shop: [shop]
+quotas:
+  prefixes:
+    /shop/:
+      keys: 100
+      size: 50MiB
+  users:
+    shop:
+      writes-per-s: 200
+"""
+NOTHING = "roles: {}\nusers: {}\nquotas: {}\n"
+SMALL = "roles: {a: {read: {prefix: /a/}}}\nusers: {u: a}\nquotas: {users: {u: {watches: 1}}}\n"
+full = pytest.mark.full
+
+
+def apply(live, text, *words, login=(), code=0):
+    return live.run(*login, "access", "apply", "-", *words, input=text, code=code)
+
+
+def export(live, *login):
+    return live.run(*login, "access", "export").stdout
+
+
+def test_a_file_is_applied_once_and_exported_as_it_was(live):
+    planned = apply(live, FILE, "--dry-run").stdout
+    assert export(live) == NOTHING
+    assert planned == apply(live, FILE).stdout + "dry run: nothing was changed\n"
+    assert "grant to role owners: --app shop, --discover-all\n" in planned
+    assert export(live) == FILE
+    revision = live.client.auth_status().revision
+    assert apply(live, FILE, "--prune").stdout == "nothing to change\n"
+    assert live.client.auth_status().revision == revision
+    assert not live.client.get_user("ann").has_password
+
+
+@full
+@pytest.mark.parametrize(
+    "content",
+    [
+        SMALL.replace("\n", "\r\n").encode("utf-8-sig"),
+        SMALL.encode("utf-16"),
+        f"---\n# Rights\n{SMALL}---\n".encode(),
+    ],
+)
+def test_files_as_people_save_them(live, content):
+    apply(live, content)
+    assert apply(live, SMALL, "--prune").stdout == "nothing to change\n"
+
+
+@full
+def test_names_stay_as_they_are_typed(live):
+    apply(live, "roles: {007: {locks: 1.10}, no: {}}\nusers: {0x1F: [007, no], 12:30: no}")
+    assert live.client.get_user("0x1F").roles == ("007", "no")
+    assert yaml.safe_load(export(live))["roles"] == {"007": {"locks": "1.10"}, "no": {}}
+    assert apply(live, live.run("-o", "json", "access", "export").stdout).stdout.startswith("noth")
+
+
+@full
+def test_listed_entries_become_exact_and_others_need_prune(live):
+    apply(live, FILE)
+    text = "roles: {owners: {run: shop}}\nusers: {ann: []}\nquotas: {}"
+    done = apply(live, text)
+    assert "revoke from role owners: --app shop, --discover-all\n" in done.stdout
+    assert "kept without --prune: role shop, user shop" in done.stderr
+    assert set(live.client.get_role("owners").permissions) == set(needed_for(RUN, "shop"))
+    assert live.client.get_user("ann").roles == () and len(live.client.quotas()) == 2
+    live.client.create_api_token("shop")
+    assert "delete user shop: ends its logins" in apply(live, text, "--prune").stdout
+    assert yaml.safe_load(export(live)) == yaml.safe_load(text)
+    assert live.client.api_tokens() == ()
+
+
+FAULTS = {
+    "": "it is empty",
+    "# nothing\n": "it is empty",
+    "[a]": "expected lines",
+    "role: {}": "'role' is none of roles",
+    "users:": "users: expected lines",
+    "users: {u: }": "write [] for none",
+    "users: {u: [], u: []}": "twice",
+    "users: {}\n---\nroles: {}": "join its YAML documents",
+    "users: {u: nope}": "the role nope is missing",
+    "users: {u: {password: x}}": "only the user's roles",
+    'users: {"a\\0": []}': "NUL",
+    "users: {'consul-token:1': []}": "managed by Consul",
+    "users: {u: ['chart:u']}": "managed by the Helm chart",
+    f"users: {{{'u' * 257}: []}}": "the limit is 256",
+    "roles: {r: {apps: shop}}": "'apps' is none of app, run",
+    "roles: {r: {run: config}}": "choose another name",
+    "roles:\n r:\n  discover: a, b": "write a list",
+    "roles: {r: {discover-all: maybe}}": "true or false",
+    "roles: {r: {read: /shop/}}": "{prefix: P}",
+    "roles: {r: {read: {prefix: ''}}}": "or all",
+    f"roles: {{r: {{read: {{key: {'k' * 9000}}}}}}}": "the limit is 8192",
+    "quotas: {users: {u: {watches: 1}}}": "this user is missing",
+    "quotas: {prefixes: {/a/: {}}}": "at least one of keys, size",
+    "quotas: {prefixes: {/a/: {size: 1.5GB}}}": "not a whole number",
+    "quotas: {prefixes: {/a/: {keys: -1}}}": "not a whole number",
+    f"quotas: {{prefixes: { ({f'/{n}': {'keys': 1} for n in range(1001)}) }}}": "at most 1000 quotas",
+}
+
+
+@full
+def test_a_fault_anywhere_changes_nothing(live):
+    for text, reason in FAULTS.items():
+        good = "\nroles: {good: {}}" * text.startswith(("users: {", "quotas"))
+        done = apply(live, text + good * ("---" not in text), code=2)
+        assert reason in done.stderr and "nothing was changed" in done.stderr, text
+    assert export(live) == NOTHING
+
+
+def test_what_the_command_knows_of_the_server_is_true():
+    assert list(checks.COUNTS_MAX.values()) == [
+        accounts.ROLES_MAX,
+        accounts.ROLES_PER_USER_MAX,
+        accounts.PERMISSIONS_PER_ROLE_MAX,
+        QUOTAS_MAX,
+    ]
+    for kind, size in checks.SIZES_BYTES_MAX.items():
+        assert getattr(Limits(), f"{kind}_size_bytes_max") == size
+    assert {consul.POLICY, consul.ROLE, consul.TOKEN, IDENTITY} <= rules.OWNERS.keys()
+
+
+@full
+def test_a_cut_off_export_prunes_no_user_or_role(live):
+    apply(live, FILE)
+    for end in range(FILE.index("prefixes")):
+        apply(live, FILE[:end], "--prune", code=2)
+    assert export(live) == FILE
+
+
+@full
+def test_the_caller_keeps_root(live):
+    ann = live.add_ann()
+    live.client.grant_role("ann", "root")
+    before = export(live, *ann)
+    for text, words in ("users: {ann: team}", ()), (NOTHING, ("--prune",)):
+        assert "root from you" in apply(live, text, *words, login=ann, code=2).stderr
+    assert "from the user root" in apply(live, "users: {root: []}", login=ann, code=2).stderr
+    assert export(live, *ann) == before
+    apply(live, "users: {ann: team}", login=("--user", "root:x"))
+    assert "role root" in live.run(*ann, "access", "export", code=1).stderr
+
+
+@full
+def test_pruning_spares_what_others_manage(live):
+    client = live.client
+    held = {"dns": "finder", "web": "chart:web", "consul-token:1": "consul-policy:p", "x": "old"}
+    for user, role in held.items():
+        client.add_role(role)
+        client.add_user(user)
+        client.grant_role(user, role)
+        client.set_quota(user=user, watches=1)
+    text = export(live)
+    assert "consul" not in text and "chart" not in text
+    assert apply(live, text, "--prune").stdout == "nothing to change\n"
+    assert "user dns, user web" in apply(live, NOTHING, "--prune").stderr
+    del held["x"]
+    assert {name: client.get_user(name).roles[0] for name in client.users()} == held
+    assert {each.user for each in client.quotas()} == held.keys()
+    # A role that the file uses is not pruned from under it.
+    client.add_role("old")
+    text = "roles: {}\nusers: {dns: old}\nquotas: {}"
+    assert "old is missing" in apply(live, text, "--prune", code=2).stderr
+
+
+@full
+def test_a_right_that_stays_is_never_missing(live, monkeypatch):
+    apply(live, "roles: {a: {app: shop}, b: {write: {key: /k}}}\nusers: {u: [a]}")
+    kept = needed_for(RUN, "shop")
+
+    def step_by_step(changes):
+        for step in (step for change in changes for step in change.steps):
+            step()
+            roles = map(live.client.get_role, live.client.get_user("u").roles)
+            assert covers([each for role in roles for each in role.permissions], kept)
+
+    monkeypatch.setattr(plan, "make", step_by_step)
+    apply(live, "roles: {b: {run: shop, read: {key: /k}}}\nusers: {u: b}\nquotas: {}", "--prune")
+    held = set(live.client.get_role("b").permissions)
+    assert held == {*kept, Permission(Access.READ, b"/k")}
+    assert not covers(held, needed_for(APP, "shop"))
+
+
+@full
+def test_a_failure_names_what_is_left_and_another_run_finishes(live, monkeypatch):
+    def fail(*given):
+        raise errors.Unavailable("no leader")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Client, "grant_role", fail)
+        done = apply(live, SMALL, code=1)
+    assert "add user u\n" in done.stdout and "grant to user" not in done.stdout
+    assert "left: grant to user u: a\n" in done.stderr and "1 of 5 changes are left" in done.stderr
+    assert apply(live, SMALL).stdout == "grant to user u: a\n"
+
+
+NAMES = [
+    *("shop", "a b", "a,b", "007", "no", "null", "~", "<<", "=", "1e3", "2001-01-01", "all", "*a"),
+    *(
+        "a: b",
+        " a",
+        "#",
+        "ü",
+        "a\nb",
+        "\x85",
+        "a\u2028",
+        "\x1b[m",
+        "$'\\x41'",
+        "'",
+        "x" * 200,
+        "😀",
+    ),
+]
+KEYS = [*(name.encode() for name in NAMES), b"\0", b"\xff", b"/a\xfe\0", b"/config/shop/", b"/a/"]
+
+
+def add_random_rights(client, chance):
+    roles, users = chance.sample(NAMES, 5), chance.sample(NAMES, 5)
+    for role in roles:
+        client.add_role(role)
+        granted = []
+        for purpose in chance.sample(PURPOSES, chance.randrange(4)):
+            name = chance.choice(["shop", "shop", "/config/shop", "/config/\udcff", *NAMES])
+            try:
+                granted += needed_for(purpose, name)[chance.random() < 0.2 :]
+            except errors.InvalidArgument:
+                granted += needed_for(purpose, "shop")
+        for key in chance.sample([b"", *KEYS], chance.randrange(5)):
+            end = chance.choice([b"" if key else b"z", b"\0", prefix_end(key), chance.choice(KEYS)])
+            granted.append(Permission(chance.choice(list(Access)), key, end))
+        for each in granted:
+            plan._set(client, role, each)
+    for user in users:
+        client.add_user(user)
+        for role in chance.sample([*roles, "root"], chance.randrange(4)):
+            client.grant_role(user, role)
+    client.set_quota(user=users[0], sessions=chance.randrange(3), writes_per_s=2**63 - 1)
+    for prefix in chance.sample(KEYS, 3):
+        client.set_quota(prefix=prefix, size_bytes=chance.choice([0, 1, 1000, 1536, 3 << 30]))
+
+
+@full
+@pytest.mark.parametrize("seed", [int(os.environ.get("SEED", "1")) * 100 + n for n in range(25)])
+def test_an_export_makes_any_other_cluster_the_same(seed):
+    chance = random.Random(seed)
+    with running() as first, running() as second:
+        add_random_rights(first.client, chance)
+        add_random_rights(second.client, chance)
+        text = export(first)
+        apply(second, text, "--prune")
+        assert export(second) == text
+        assert rules.read_cluster(second.client) == rules.read_cluster(first.client)
+        assert apply(first, text, "--prune").stdout == "nothing to change\n"
