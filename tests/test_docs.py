@@ -2,6 +2,7 @@
 
 import ast
 import contextlib
+import dataclasses
 import json
 import os
 import re
@@ -265,6 +266,68 @@ def test_block_runs(
         run_example(example, cluster, python, programs, tmp_path)
     finally:
         cluster.close()
+
+
+GUIDES = ("discovery", "deploy-a-service", "locks", "queues", "app-settings", "flags")
+NAMES_IN_GUIDES = (
+    "payments, web, shop, visits, report, stock, backup, scheduler, migration, jobs, prices, orders, "
+    "new-checkout, colour"
+)
+HAS_PROGRAM = re.compile(r"connect\(|coordctl lock |/merged|/ofrep/")
+
+
+@pytest.fixture(scope="module")
+def with_users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, str, str]]:
+    """A cluster with authentication, the token of root, and that of a user who has `--run` for the guides' names."""
+    cluster = Cluster(tmp_path_factory.mktemp("users") / "cluster")
+    with contextlib.closing(cluster):
+        cluster.start(3)
+        cluster.wait_accounts()
+        file = f"roles: {{r: {{run: [{NAMES_IN_GUIDES}]}}}}\nusers: {{root: root, program: r}}"
+        apply = ["--endpoints", ",".join(cluster.endpoints), "access", "apply", "-"]
+        subprocess.run([OWN_PROGRAMS / "coordctl", *apply], input=file, text=True, check=True)
+        with connect(cluster.endpoints, timeout_s=TIMEOUT_S) as client:
+            root, program = (client.create_api_token(each).secret for each in ("root", "program"))
+            client.enable_auth()
+        yield cluster, root, program
+
+
+def with_owner(block: Block) -> Block:
+    """Lets the owner make a block's changes of settings and flags. All other calls are the program's."""
+    owner = 'connect(token=__import__("os").environ["OWNER"])'
+    text = re.sub(r'client(?=\.put\("/config/|\.put_flag\()', owner, block.text)
+    text = re.sub(r"\bcoordctl (?=put|flag|config)", "COORDINATOR_TOKEN=$OWNER coordctl ", text)
+    return dataclasses.replace(block, text=text)
+
+
+@pytest.mark.parametrize(
+    "example",
+    [
+        pytest.param(example, id=str(example[0]))
+        for example in find_examples(BLOCKS)
+        if example[0].page.stem in GUIDES
+        and example[0].page.parent.name == "guides"
+        and HAS_PROGRAM.search(script_of(example))
+        and any("file" not in block.words for block in example)
+        and "kubernetes" not in example[0].words
+    ],
+)
+@pytest.mark.full
+def test_the_purpose_run_is_enough_for_a_guide(
+    example, with_users, commands, tmp_path, monkeypatch
+) -> None:
+    cluster, root, program = with_users
+    with connect(cluster.endpoints, token=root, timeout_s=TIMEOUT_S) as client:
+        for session in client.sessions():
+            with contextlib.suppress(errors.SessionNotFound):
+                client.close_session(session.id)
+        client.delete(b"\0", range_end=b"\0")
+        (tmp_path / ".curlrc").write_text(f'header = "Authorization: Bearer {program}"\n')
+        for name, value in {"COORDINATOR_TOKEN": program, "OWNER": root}.items():
+            monkeypatch.setenv(name, value)
+        monkeypatch.setenv("CURL_HOME", str(tmp_path))
+        programs = [commands.folder, OWN_PROGRAMS]
+        run_example(list(map(with_owner, example)), cluster, None, programs, tmp_path)
 
 
 @pytest.mark.parametrize("block", of("json"), ids=str)

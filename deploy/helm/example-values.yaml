@@ -4,7 +4,7 @@ replicaCount: 1
 
 users:
   shop:
-    grants: [--app shop]
+    grants: [--run shop]
     namespaces: [shop]
 
 extraObjects:

@@ -70,6 +70,7 @@ NO_REFUSALS = (
     "also for instances that start there, until",
     "users and roles (see",
     "coordctl --context {} status",
+    "coordctl --context {} access apply",
     "add it again, or delete its folder",
     "Its certificate is valid until",
     "does not name the present members",

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from coordctl import output
 from coordinator_client import Client, NotFound, Permission
+from coordinator_common.sign_on import is_signed_on
 
 ROOT = "root"
 CALLS_AT_ONCE = 32
@@ -22,6 +23,8 @@ OWNERS = {
 
 def manager_of(name: str) -> str:
     """Returns who else manages the user or role of this name; empty if it is the file's."""
+    if is_signed_on(name):
+        return "single sign-on"
     return next((owner for prefix, owner in OWNERS.items() if name.startswith(prefix)), "")
 
 

@@ -32,7 +32,7 @@ updateStrategy: {type: RollingUpdate}
 
 # Each user gets the Secret NAME-user-USER, with ca.crt, tls.crt and tls.key. A grant has the arguments of
 # `coordctl role grant`. The Secret is in each of `namespaces`, or else in the release's namespace. For example:
-#   shop: {grants: [--app shop, read /shared/ --prefix], namespaces: [shop]}
+#   shop: {grants: [--run shop, read /shared/ --prefix], namespaces: [shop]}
 # The chart has no ClusterRole. In each of these namespaces, it adds a Role to read and update only these Secrets.
 users: {}
 # These objects, such as an application, are installed with the release. Their strings may contain templates.

@@ -336,6 +336,7 @@ coordctl session open --ttl 600
 """Commands that may read before they write. They succeed in this order, and nothing is denied."""
 
 OTHER_COMMANDS = """
+access apply, access export,
 auth disable, auth enable, cert revoke, config rollback, config schema, context delete, context list, context set,
 context use, dismiss, edit, lock, locks, login, logout, member add, member promote, member remove, member replace,
 member update-address, move-leader, quota delete, quota set, register, role add, role delete, role grant, role revoke,
