@@ -106,6 +106,7 @@ manifests: $(INSTALLED) helm ## Generate the Helm chart's schema and alert rules
 gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code, the blocking client and the reference pages
 	@$(GEN_VENV)/bin/python scripts/gen $(ARGS)
 	@$(BIN)/python -m scripts.reference $(ARGS)
+	@$(BIN)/python -m scripts.secret_patterns
 
 pins: $(RUNNABLE) ## Pin the packages of the tests and of the image to today's versions
 	@$(INSTALL) $(VENV) uv

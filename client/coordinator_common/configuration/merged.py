@@ -1,5 +1,6 @@
 """Merges a program's configuration sources, and replaces `${…}` placeholders in the values."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -7,7 +8,13 @@ from typing import Any
 
 from coordinator_common.configuration.documents import merged_name
 from coordinator_common.configuration.names import Name, canonical
-from coordinator_common.configuration.placeholders import Circle, Missing, Resolver, for_json
+from coordinator_common.configuration.placeholders import (
+    Circle,
+    Missing,
+    Resolver,
+    for_json,
+    text_of,
+)
 from coordinator_common.configuration.sources import Source, with_assignments
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.tree import (
@@ -17,9 +24,11 @@ from coordinator_common.configuration.tree import (
     values_of,
 )
 from coordinator_common.configuration.values import Leaf, Properties, Unfilled
+from coordinator_common.masking import MASK, is_secret, mask
 
 _NO_VALUE = "no property or environment variable has a value for"
 _NOTHING = Missing()
+_COPY = re.compile(r"\$\{([\w.-]+)(?::[^{}]*)?\}")
 
 
 class Merged:
@@ -59,6 +68,41 @@ class Merged:
     def properties(self) -> dict[str, Leaf]:
         """All values by their flat names. Raises InvalidDocument."""
         return {name: self.value_of(entry) for name, entry in self.winners.items()}
+
+    def masked(self) -> dict[str, str]:
+        """Returns the texts of all values by their flat names, with secrets masked. Raises InvalidDocument.
+
+        A placeholder makes two names share a secret, so it is masked under both.
+        """
+        hidden: set[str] = set()
+        spelled = {canonical(name): entry.value for name, entry in self.winners.items()}
+        for name, entry in self.winners.items():
+            value = entry.value if is_secret(name) else None
+            while isinstance(value, str) and (copy := _COPY.fullmatch(value)):
+                source = canonical(copy[1])
+                value = None if source in hidden else spelled.get(source)
+                hidden.add(source)
+
+        def hide(name: str, value: Leaf) -> Leaf:
+            text = text_of(value)
+            if text and canonical(name) in hidden and not text.startswith(("${", "{cipher}")):
+                return MASK
+            return value if (masked := mask(name, text)) == text else masked
+
+        # Placeholders are filled with masked values, and the result is masked for its own name and shape.
+        resolver = Resolver(
+            {name: hide(name, self._text(entry)) for name, entry in self.winners.items()},
+            exact={each.name: hide(each.name, self._text(each)) for each in reversed(self.entries)},
+        )
+        found = {}
+        for name, entry in self.winners.items():
+            value = entry.value
+            if self._resolve and isinstance(value, str) and "${" in value:
+                value = hide(name, self._text(entry))
+                assert isinstance(value, str)
+                value = resolver.fill(value, name)
+            found[name] = text_of(hide(name, value))
+        return found
 
     @property
     def origins(self) -> dict[str, Source]:
