@@ -12,6 +12,7 @@ import click
 
 from coordctl import arguments, output
 from coordctl.options import options, shared_options, warn
+from coordctl.password_change import change_password
 from coordctl.passwords import password_file, read_password
 from coordctl.permissions import (
     beyond,
@@ -72,7 +73,11 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
     with options().connect(name, password) as client:
         issued = client.issue_token(name, password)
     path = StoredTokens().store(
-        parse_endpoints(options().endpoints), name, issued.token, round(issued.ttl_s * 1000)
+        parse_endpoints(options().endpoints),
+        name,
+        issued.token,
+        round(issued.ttl_s * 1000),
+        options().certificate,
     )
     expires = output.time(datetime.now(UTC) + timedelta(seconds=issued.ttl_s))
     if os.environ.get(TOKEN_FILE_VARIABLE):
@@ -254,23 +259,7 @@ def delete_user(name: str) -> None:
         )
 
 
-@user.command("passwd")
-@click.argument("name", type=arguments.text)
-@password_file
-@shared_options
-def change_password(name: str, password_file: BinaryIO | None) -> None:
-    """Changes the password of a user, who then has to log in again."""
-    password = read_password(password_file, f"New password of {name}", new=True)
-    with options().connect() as client:
-        # Refuse a user who was added without a password. For such a user the cluster, like etcd, would report success
-        # without storing the new password.
-        if not client.get_user(name).has_password:
-            raise click.UsageError(
-                "this user was added without a password, and can't get one: "
-                "use `coordctl token create`, or add another user"
-            )
-        client.change_password(name, password)
-    report(f"changed the password of {name}", user=name)
+user.add_command(change_password)
 
 
 @user.command("list")

@@ -190,6 +190,12 @@ class Options:
         """The TLS settings from options, environment and `https://`; None for connections without TLS."""
         return tls_of(vars(self)) or (Tls() if self._needs_tls else None)
 
+    @property
+    def certificate(self) -> str:
+        """The absolute path of the client certificate; empty if there is none."""
+        file = self.tls and self.tls.cert_file
+        return os.path.abspath(file) if file else ""
+
     def connect(
         self, user: str | None = None, password: str | None = None, *, may_ask: bool = True
     ) -> Client:
@@ -219,6 +225,8 @@ class Options:
             token=token,
             token_file=token_file,
         )
+        if self.cert_file and not (user or os.environ.get(USER_VARIABLE)):
+            client._connection.login.prefer_certificate(self.certificate)
         try:
             _check_one_cluster(client, self.timeout_s)
         except BaseException:

@@ -31,6 +31,7 @@ from coordinator.state.commands import (
     RevokePermission,
     RevokeRole,
     SetAlarm,
+    SetPassword,
     SetPermissions,
     SetRoles,
     unhandled,
@@ -84,7 +85,7 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
             return change("add user", user=name)
         case DeleteUser(name=name):
             return change("delete user", user=name)
-        case ChangePassword(name=name):
+        case ChangePassword(name=name) | SetPassword(name=name):
             return change("change password", user=name)
         case GrantRole(user=user, role=role):
             return change("grant role", user=user, role=role)

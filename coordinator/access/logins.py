@@ -19,7 +19,9 @@ from coordinator.audit.log import Record
 from coordinator.errors import RequestError, Status, too_many_bytes
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
+from coordinator.node.serving.failures import error_of
 from coordinator.settings.core import Limits, Timing
+from coordinator.state.accounts import PASSWORD_CHANGED
 from coordinator.state.model import User
 
 REMEMBERED_MAX = 10_000
@@ -163,6 +165,13 @@ class Logins:
         with self._recorded(name):
             user = await self.queue.run(_source(), name, refuse, recall)
             return self._issue(name, user.epoch, LASTING_MS)
+
+    def token_after_change(self, name: str, password_hash: str) -> str:
+        """Returns a token for a user who has just set this password. Raises RequestError if it is replaced already."""
+        user = self._node.state.accounts.user(name)
+        if user is None or user.password_hash != password_hash:
+            raise error_of(PASSWORD_CHANGED)
+        return self._issue(name, user.epoch, self._ttl_ms, tokens.Kind.NATIVE)
 
     async def in_turn[ResultT](self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
         """Runs `check`, which verifies other credentials, in the same queue as passwords. Raises RequestError."""

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice
 from typing import Any
 
-from coordinator.access import api_tokens
+from coordinator.access import api_tokens, passwords
 from coordinator.access.account_changes import (
     change_access,
     change_accounts,
@@ -28,7 +28,6 @@ from coordinator.state.commands import (
     AccountChange,
     AddRole,
     AddUser,
-    ChangePassword,
     DeleteRole,
     DeleteUser,
     DisableAuth,
@@ -171,10 +170,16 @@ class AuthService:
     async def change_password(
         self, call: Call, request: pb.ChangePasswordRequest
     ) -> pb.AuthResponse:
-        """Replaces the password of a user."""
-        self._node.require_root()
-        password_hash = await hash_password(self._logins, request.password)
-        return await self._change(call, ChangePassword(request.name, password_hash))
+        """Gives a user a new password."""
+        await passwords.change_password(
+            self._node,
+            self._logins,
+            request.name,
+            request.password,
+            request.old_password,
+            self._deadline(call),
+        )
+        return pb.AuthResponse(header=render.header(self._node))
 
     async def grant_role(self, call: Call, request: pb.GrantRoleRequest) -> pb.AuthResponse:
         """Gives a role to a user."""

@@ -14,12 +14,13 @@ import msgspec
 import structlog
 
 from coordinator.access.changes import change
+from coordinator.access.passwords import change_for
 from coordinator.access.user_node import UserNode
 from coordinator.audit.log import Record
 from coordinator.errors import RequestError, Status
 from coordinator.node.serving.failures import unwrap
 from coordinator.state.accounts import ROOT
-from coordinator.state.commands import AddUser, ChangeAccounts, ChangePassword, GrantRole
+from coordinator.state.commands import AccountChange, AddUser, ChangeAccounts, GrantRole
 from coordinator.state.model import SYSTEM_NAME
 from coordinator_common.files import private
 
@@ -106,15 +107,10 @@ async def _regain(node: UserNode, request: Request) -> None:
     if len(name.encode()) > node.limits.account_name_size_bytes_max:
         raise RequestError(Status.INVALID_ARGUMENT, "INVALID_NAME", "the name is too long")
     await node.read(local=False, min_revision=0, deadline=deadline)
-    user = node.state.accounts.user(name)
-    if user is not None and not user.password_hash:
-        raise RequestError(
-            Status.FAILED_PRECONDITION,
-            "NO_PASSWORD",
-            f"{name} can only have a certificate: create one with `coordinator certs user`, or name a new user with "
-            "--user",
-        )
-    password = (AddUser if user is None else ChangePassword)(name, request.password_hash)
+    if node.state.accounts.user(name) is None:
+        password: AccountChange = AddUser(name, request.password_hash)
+    else:
+        password = change_for(node, name, request.password_hash)
     for each in (password, GrantRole(name, ROOT)):
         outcome = await node.propose(ChangeAccounts(each), deadline)
         unwrap(outcome.result)

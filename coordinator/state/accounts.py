@@ -40,6 +40,7 @@ from coordinator.state.commands import (
     RevokePermission,
     RevokeRole,
     Selector,
+    SetPassword,
     SetPermissions,
     SetRoles,
 )
@@ -720,12 +721,15 @@ class Accounts:
         self._remove(self._users, change.name)
         return None
 
-    def _change_password(self, change: ChangePassword) -> Failure | None:
+    def _change_password(self, change: ChangePassword | SetPassword) -> Failure | None:
         user = self._users.get(change.name)
         if user is None:
             return _NO_USER
+        sets = isinstance(change, SetPassword)
+        if isinstance(change, SetPassword) and change.epoch not in (None, user.epoch):
+            return PASSWORD_CHANGED
         self._changed(credentials=user.name)
-        password_hash = change.password_hash if user.password_hash else ""
+        password_hash = change.password_hash if sets or user.password_hash else ""
         self._concerned.ended_users.append((user, password_hash))
         user = msgspec.structs.replace(user, password_hash=password_hash, epoch=self.revision)
         self._set(self._users, user.name, user)
@@ -937,6 +941,7 @@ class Accounts:
 _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {
     DeleteUser: Accounts._delete_user,
     ChangePassword: Accounts._change_password,
+    SetPassword: Accounts._change_password,
     GrantRole: Accounts._grant_role,
     RevokeRole: Accounts._revoke_role,
     AddToken: Accounts._add_token,
@@ -957,6 +962,9 @@ _NO_USER = Failure(Code.USER_NOT_FOUND, "the user does not exist")
 _NO_ROLE = Failure(Code.ROLE_NOT_FOUND, "the role does not exist")
 NOT_GRANTED = Failure(Code.PERMISSION_NOT_GRANTED, "the role does not have the permission")
 NO_TOKEN = Failure(Code.TOKEN_NOT_FOUND, "the token does not exist")
+PASSWORD_CHANGED = Failure(
+    Code.PASSWORD_CHANGED, "another request has changed the password meanwhile, and that one counts"
+)
 _INVALID_NAME = Failure(Code.INVALID_NAME, "a name must not be empty or contain the character NUL")
 _PROTECTED = Failure(
     Code.ROOT_PROTECTED,

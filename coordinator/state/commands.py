@@ -572,6 +572,15 @@ class ChangePassword(msgspec.Struct, frozen=True, gc=False, array_like=True, tag
     password_hash: str
 
 
+class SetPassword(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="uw"):
+    """Gives a user a password, whether it had one or not."""
+
+    name: str
+    password_hash: str
+    epoch: int | None = None
+    """If set, the command fails unless the user still has this `User.epoch`, and so the password that was checked."""
+
+
 class GrantRole(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ug"):
     """Gives a role to a user."""
 
@@ -691,6 +700,7 @@ AccountChange = (
     AddUser
     | DeleteUser
     | ChangePassword
+    | SetPassword
     | GrantRole
     | RevokeRole
     | AddToken

@@ -113,6 +113,8 @@ def _change_accounts(command: c.ChangeAccounts, _: bytes) -> Description:
         any_change = replace(any_change, effect=note)
     if isinstance(command.change, c.AccessChange):
         return replace(any_change, version=model.ACCESS_CHANGES_VERSION)
+    if isinstance(command.change, c.SetPassword):
+        return replace(any_change, version=model.SET_PASSWORD_VERSION)
     if isinstance(command.change, c.Replacement):
         return replace(any_change, version=model.REPLACEMENTS_VERSION)
     if isinstance(command.change, (c.AddToken, c.DeleteToken)):

@@ -59,6 +59,8 @@ DELETION_STEPS_VERSION = 4
 """The first version of the state in which a user with many sessions is deleted in steps."""
 ACCESS_CHANGES_VERSION = 6
 """The first version of the state that has `commands.AccessChange`."""
+SET_PASSWORD_VERSION = 6
+"""The first version of the state that has `commands.SetPassword`."""
 REPLACEMENTS_VERSION = 5
 """The first version of the state that has `commands.Replacement`."""
 CONFIRMING_REQUESTS_VERSION = 5

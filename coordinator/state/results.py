@@ -67,6 +67,8 @@ class Code(enum.IntEnum):
 
     The proposing member continues with the next step, so no client sees this code.
     """
+    PASSWORD_CHANGED = 40
+    """The password that a command was to replace is no longer the user's."""
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):

@@ -6,7 +6,6 @@ the call, the case checks its effect instead.
 
 import contextlib
 import io
-import json
 import re
 import shlex
 import shutil
@@ -169,15 +168,6 @@ def logout_of_a_token(user):
     user.reads(web.post("logout", json={"token": token.secret}).text)
     user.follows(f"{token.id} --user root:secret")
     assert web.get("keys/a").status_code == 401
-
-
-@case("was added without a password")
-def user_without_password(user):
-    user.run("coordctl user add ann --no-password", "coordctl user grant ann root")
-    user.is_refused("coordctl user passwd ann")
-    secret = json.loads(user.follows("ann -o json"))["secret"]
-    user.turns_authentication_on()
-    user.run(f"coordctl --token {secret} put /a 1")
 
 
 @case("only as parts of wider ones")

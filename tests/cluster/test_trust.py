@@ -269,7 +269,10 @@ def test_the_authority_is_replaced_while_clients_write(
 @pytest.mark.ci
 def test_root_is_regained_with_a_machine_or_the_key_of_the_authority(site: Site) -> None:
     regain = ("regain-root", "--data-dir", site.cluster.nodes[1].data_dir)
-    assert "only have a certificate" in site.coordinator(*regain, stdin="new\n", code=1)
+    site.coordinator(*regain, stdin="new\n")
+    options = {"tls": site.tls("root"), "user": "root", "password": "new", "timeout_s": WAIT_S}
+    with connect(site.cluster.endpoints, **options) as client:
+        assert client.users() == ("root",)
     of_node = Tls(site.admin / "ca.pem", site.folder / "n2.pem", site.folder / "n2.key")
     for password in ("first", "second"):
         site.coordinator(*regain, "--user", "rescue", stdin=f"{password}\n")

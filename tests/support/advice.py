@@ -41,8 +41,6 @@ FOLLOWED_ELSEWHERE = {
     "start the node with --join-secret": "cluster/test_users.py::test_a_node_joins_with_its_secret",
     "only serves clients with a certificate": "cluster/test_optional_certificates.py::"
     "test_turning_authentication_off_opens_nothing",
-    "can only have a certificate": "cluster/test_trust.py::"
-    "test_root_is_regained_with_a_machine_or_the_key_of_the_authority",
 }
 """Refusals that another test provokes, and overcomes in the way that they advise."""
 

@@ -40,6 +40,8 @@ class Credentials:
     """Whether the program was given the token, instead of finding it among the stored logins."""
     token_file: Path | None = None
     """The file in which the given token may be replaced."""
+    certificate: str | None = None
+    """The path of the client certificate with which a stored login was made; empty for none, and None if unknown."""
     find_stored: Callable[[], Credentials | None] = field(
         default=lambda: None, repr=False, compare=False
     )
@@ -159,16 +161,32 @@ class StoredTokens:
             match entries.get(endpoint):
                 case {"user": str(user), "token": str(token), "expires_ms": int(expires_ms)}:
                     if expires_ms > now_ms and token.isascii() and token.isprintable():
-                        return Credentials(user, token=token)
+                        certificate = entries[endpoint].get("certificate")
+                        return Credentials(user, token=token, certificate=certificate)
         return None
 
-    def store(self, endpoints: Sequence[str], user: str, token: str, ttl_ms: int) -> Path:
-        """Stores a token for all endpoints; returns the path of the file. Raises OSError."""
+    def store(
+        self, endpoints: Sequence[str], user: str, token: str, ttl_ms: int, certificate: str = ""
+    ) -> Path:
+        """Stores a token for all endpoints; returns the path of the file. Raises OSError.
+
+        See `Credentials` for `certificate`.
+        """
         now_ms = time.time_ns() // 1_000_000
         entry = {"user": user, "token": token, "expires_ms": now_ms + ttl_ms}
+        entry["certificate"] = certificate
         path = self._existing_path()
         self._write(path, {**self._read(path), **dict.fromkeys(endpoints, entry)})
         return path
+
+    def renew(self, old_token: str, token: str, ttl_ms: int) -> None:
+        """Replaces a token, for all endpoints that have it. Raises OSError."""
+        path = self._existing_path()
+        entries = self._read(path)
+        for entry in entries.values():
+            if isinstance(entry, dict) and entry.get("token") == old_token:
+                entry.update(token=token, expires_ms=time.time_ns() // 1_000_000 + ttl_ms)
+        self._write(path, entries)
 
     def forget(self, endpoints: Sequence[str]) -> set[str]:
         """Deletes the tokens for all endpoints, and returns them. Raises OSError."""

@@ -218,7 +218,8 @@ class AuthServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ChangePassword(self, request, context):
-        """Replaces the password of a user; the tokens of the user's logins become invalid.
+        """Gives a user a new password; the tokens of the user's logins become invalid. Callers without the role root may
+        change their own, with `old_password`. Before format 6, that and a first password fail with the reason OLD_VERSION.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -1,10 +1,12 @@
-"""The HTTP endpoints for logging in and out, and for asking who is logged in."""
+"""The HTTP endpoints for logging in and out, for asking who is logged in, and for changing one's password."""
 
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access import passwords
 from coordinator.access.browsers import page_token
+from coordinator.access.logins import authentication_off
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.values import UserName, text_of
@@ -25,6 +27,13 @@ class Login(Struct, kw_only=True):
 
     token: Annotated[str, Meta(description="The secret token.")]
     expires_in_s: Annotated[int, Meta(description="How long the token is valid.")]
+
+
+class PasswordChange(Struct, kw_only=True, forbid_unknown_fields=True):
+    """The caller's present password, and the new one."""
+
+    old_password: Annotated[str, Meta(min_length=1, description="The present password.")]
+    password: Annotated[str, Meta(description="The new password.")]
 
 
 class Logout(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -70,6 +79,7 @@ class Me(Struct, kw_only=True):
             description="Whether that user exists. A certificate, such as a proxy's, may have any name."
         ),
     ]
+    has_password: Annotated[bool, Meta(description="Whether that user has a password.")]
     roles: Annotated[list[str], Meta(description="The names of the user's roles.")]
     users_enabled: Annotated[
         bool,
@@ -113,6 +123,18 @@ async def log_out(call: HttpCall, body: Logout) -> LoggedOut:
     return LoggedOut(logged_out=True)
 
 
+async def change_own_password(call: HttpCall, body: PasswordChange) -> Login:
+    """Changes the caller's password. That ends all logins of the user, so the response has a new token."""
+    node = call.node
+    if not node.state.accounts.enabled:
+        raise authentication_off()
+    password_hash = await passwords.change_password(
+        node, call.logins, node.user, body.password, body.old_password, call.deadline_s()
+    )
+    token = call.logins.token_after_change(node.user, password_hash)
+    return Login(token=token, expires_in_s=node.timing.token_ttl_ms // 1000)
+
+
 async def describe_caller(call: HttpCall) -> Me:
     """Returns the caller's name, roles and rights, and the anti-CSRF token that a web page needs to make changes."""
     await call.read()
@@ -121,6 +143,7 @@ async def describe_caller(call: HttpCall) -> Me:
     return Me(
         user=call.node.user or None,
         user_exists=user is not None,
+        has_password=bool(user and user.password_hash),
         roles=[] if user is None else list(user.roles),
         users_enabled=accounts.enabled,
         may_read=_ranges(call, Access.READ),
@@ -143,4 +166,5 @@ ENDPOINTS = (
     Endpoint("POST", "/login", log_in, public=True),
     Endpoint("POST", "/logout", log_out, public=True),
     Endpoint("GET", "/me", describe_caller),
+    Endpoint("POST", "/me/password", change_own_password),
 )

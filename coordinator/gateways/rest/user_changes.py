@@ -8,14 +8,14 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.access import api_tokens
+from coordinator.access import api_tokens, passwords
 from coordinator.access.account_changes import (
     change_access,
     change_accounts,
     check_name,
     hash_password,
 )
-from coordinator.errors import RequestError, Status, invalid, partly_applied
+from coordinator.errors import RequestError, invalid, partly_applied
 from coordinator.gateways.rest.grants import Grant, list_purposes, to_grant, to_revoke
 from coordinator.gateways.rest.users import ApiTokenId, TokenPurpose, etag_of_account
 from coordinator.http_framework.calls import HttpCall
@@ -43,7 +43,7 @@ class NewUser(Struct, kw_only=True, forbid_unknown_fields=True):
         str | None,
         Meta(
             description="The user's password. With null, the user can authenticate only with API tokens and "
-            "certificates, and can never get a password."
+            "certificates, until it gets a password."
         ),
     ]
 
@@ -119,7 +119,7 @@ async def add_user(call: HttpCall, body: NewUser) -> AccountsChanged:
 
 
 async def change_user(call: HttpCall, query: AccountName, body: UserChange) -> AccountsChanged:
-    """Replaces the password of a user, or grants or revokes one of the user's roles. Needs the role root."""
+    """Gives a user a new password, or grants or revokes one of the user's roles. Needs the role root."""
     await _require_match(call, Accounts.user, query.name)
     name = query.name
     match body.password, body.grant_role, body.revoke_role:
@@ -128,17 +128,10 @@ async def change_user(call: HttpCall, query: AccountName, body: UserChange) -> A
         case UnsetType(), UnsetType(), str(role):
             return await _make(call, [commands.RevokeRole(name, role)])
         case str(password), UnsetType(), UnsetType():
-            await call.read()
-            user = call.node.state.accounts.user(name)
-            if user is not None and not user.password_hash:
-                raise RequestError(
-                    Status.FAILED_PRECONDITION,
-                    "NO_PASSWORD",
-                    "the user was added without a password, and can't get one: add it again",
-                    {"applied": "no"},
-                )
-            hash = await hash_password(call.logins, password)
-            return await _make(call, [commands.ChangePassword(name, hash)])
+            await passwords.change_password(
+                call.node, call.logins, name, password, "", call.deadline_s()
+            )
+            return AccountsChanged(accounts_revision=call.node.state.accounts.revision)
     raise invalid("the body", "needs exactly one of password, grant_role and revoke_role")
 
 

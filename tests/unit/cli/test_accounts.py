@@ -67,25 +67,21 @@ def test_passwords_come_from_a_file_or_standard_input(
 ) -> None:
     coordctl.client.answers |= {"add_user": None, "change_password": None}
     coordctl.client.answers["get_user"] = User("ann", (), True)
+    coordctl.client.answers["auth_status"] = AuthStatus(True, "root", ("root",), 1)
     file = tmp_path / "password"
     file.write_text("from file\r\nrest")
     coordctl.run(*command, "ann", "--password-file", str(file))
     coordctl.run(*command, "ann", "--password-file", "-", stdin=b"piped")
     coordctl.run(*command, "ann", stdin="naïve\n".encode())
-    assert [call[1] for call in coordctl.client.calls if call[0] != "get_user"] == [
+    assert [
+        call[1] for call in coordctl.client.calls if call[0].endswith(("add_user", "password"))
+    ] == [
         ("ann", "from file"),
         ("ann", "piped"),
         ("ann", "naïve"),
     ]
     for wrong in (b"", b"\n", b"\xff\n"):
         coordctl.run(*command, "ann", stdin=wrong, code=2)
-
-
-def test_a_user_without_a_password_is_not_said_to_get_one(coordctl: Coordctl) -> None:
-    coordctl.client.answers |= {"get_user": User("ann", (), False), "change_password": None}
-    done = coordctl.run("user", "passwd", "ann", stdin=b"secret\n", code=2)
-    assert "added without a password" in done.output
-    assert [call[0] for call in coordctl.client.calls] == ["get_user"]
 
 
 def test_users(coordctl: Coordctl) -> None:

@@ -36,6 +36,7 @@ from coordinator.state.commands import (
     SessionExpire,
     SessionOpen,
     SetAlarm,
+    SetPassword,
     SetPermissions,
     SetRoles,
     SuccessorSession,
@@ -90,6 +91,7 @@ EVERYTHING: list[Command] = [
             EnableAuth(b"secret"),
             DisableAuth(),
             SetPermissions("ops", (Permission(b"a", None, Access.READ),), True, (b"k", b"v")),
+            SetPassword("ann", "hash", 3),
             SetRoles("ann", ("ops",)),
             ReplaceToken("ann", ApiToken("id", b"hash")),
         )

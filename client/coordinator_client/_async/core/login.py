@@ -63,6 +63,11 @@ class Login:
         return self._credentials.user
 
     @property
+    def password(self) -> str:
+        """The password with which the client logs in; empty if it has none."""
+        return self._credentials.password
+
+    @property
     def has_credentials(self) -> bool:
         """Whether the client has a user or was given a token."""
         return bool(self._credentials.user) or self._credentials.token_given
@@ -91,9 +96,13 @@ class Login:
 
     def change_password(self, password: str) -> None:
         """Called when the client has changed the password of its own user."""
-        if self._credentials.password:
-            self._credentials = replace(self._credentials, password=password)
+        self._credentials = replace(self._credentials, password=password)
         self._next_password = ""
+
+    def prefer_certificate(self, path: str) -> None:
+        """Drops a stored login that was not made with this certificate. Call it before the client's first request."""
+        if self._credentials.certificate not in (None, path):
+            self._credentials, self.token = Credentials(), ""
 
     @io.shielded
     def may_help(self, failure: Failure, number: int) -> bool:
@@ -108,7 +117,7 @@ class Login:
         with self._mutex:
             if self.number != number:
                 return True
-            if self._credentials.password:
+            if self._credentials.password or self._next_password:
                 self.ready = False
                 return True
             if self.token:

@@ -27,8 +27,8 @@ class Accounts(io.LoopBound):
     """Users and roles; a part of `Client`.
 
     While authentication is on, these methods need the role `root`, and raise PermissionDenied without it. The
-    exceptions are `auth_status`, and `get_user` and `get_role` for the client's own user and roles. A permission covers
-    one key, all keys that start with `key` (`prefix`), or the keys in [key, range_end).
+    exceptions are `auth_status`, and `change_password`, `get_user` and `get_role` for the client's own user and roles.
+    A permission covers one key, all keys that start with `key` (`prefix`), or the keys in [key, range_end).
     """
 
     _connection: Connection
@@ -92,20 +92,35 @@ class Accounts(io.LoopBound):
         request = auth_pb2.DeleteUserRequest(name=validation.text(name, "name"))
         self._change(calls.DELETE_USER, request)
 
-    def change_password(self, name: str, password: str) -> None:
-        """Replaces the password of a user, whose programs then have to log in again.
+    def change_password(self, name: str, password: str, *, old_password: str | None = None) -> None:
+        """Gives a user a new password, and ends the user's logins. This client logs in again by itself.
 
-        Raises NotFound if the user does not exist.
+        Without the role `root`, a client can change only its own user's password, and needs `old_password`. That
+        defaults to the password with which the client logs in. Raises PermissionDenied if it is wrong or missing, and
+        NotFound if the user does not exist.
         """
-        request = auth_pb2.ChangePasswordRequest(
-            name=validation.text(name, "name"), password=_password(password)
-        )
         login = self._connection.login
-        if name == login.user:
+        own = validation.text(name, "name") == login.user
+        request = auth_pb2.ChangePasswordRequest(name=name, password=_password(password))
+        if old_password is not None:
+            request.old_password = _password(old_password)
+        elif own:
+            request.old_password = login.password
+        first = not request.old_password and not (self.get_user(name)).has_password
+        if own:
             login.expect_password(password)
-        self._change(calls.CHANGE_PASSWORD, request)
-        if name == login.user:
+        try:
+            self._change(calls.CHANGE_PASSWORD, request)
+        except errors.RequestRefused:
+            login.expect_password("")
+            raise
+        if own:
             login.change_password(password)
+        # A node of an earlier release reports success without storing a first password.
+        if first and not (self.get_user(name)).has_password:
+            raise errors.CoordinatorError(
+                "a user who was added without a password can't get one until the cluster is upgraded"
+            )
 
     def get_user(self, name: str) -> records.User:
         """Returns a user with the names of its roles. Raises NotFound if the user does not exist."""

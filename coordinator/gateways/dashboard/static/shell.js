@@ -1,5 +1,6 @@
 /** The frame around every view, with the navigation, cluster state, theme switch, help and user name. */
 
+import { changeOwnPassword } from "./access/passwords.js";
 import { banner } from "./banner.js";
 import { h, render } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
@@ -182,6 +183,8 @@ export class Shell {
       { class: "user" },
       icon("user"),
       h("b", null, inLine(user)),
+      account.value?.hasPassword &&
+        h("button", { type: "button", class: "link", onclick: changeOwnPassword }, "Password"),
       // A user with a client certificate can't log out, because a page can't stop the browser from presenting it.
       credentials.token
         ? h("button", { type: "button", class: "link", onclick: logOut }, "Log out")

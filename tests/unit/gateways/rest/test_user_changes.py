@@ -41,8 +41,8 @@ async def test_the_life_of_a_user(team: Users):
     assert user["tokens"][0]["id"] == token["id"] and token["secret"] not in str(user)
     bearer = {"Authorization": f"Bearer {token['secret']}"}
     assert (await team.rest.get("/me", **bearer)).json["user"] == ".."
-    refused = await team.ask("root", "/users?name=..", "PATCH", {"password": "new"})
-    assert refused.reason == "NO_PASSWORD"
+    await do(team, "PATCH", "/users?name=..", {"password": "new"})
+    assert (await team.rest.get("/me", **bearer)).json["has_password"]
     await do(team, "DELETE", f"/tokens/{token['id']}")
     assert (await team.rest.get("/me", **bearer)).status == 401
     await do(team, "PATCH", "/users?name=..", {"revoke_role": "ann"})

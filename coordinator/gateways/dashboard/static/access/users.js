@@ -7,6 +7,7 @@ import { ago, counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { account, isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
+import { credentials } from "../server/credentials.js";
 import { backTo, nothing } from "../views/listing.js";
 import {
   heading,
@@ -20,6 +21,7 @@ import {
   section,
 } from "./accounts.js";
 import { confirmAccount, fillIn } from "./form.js";
+import { changeOwnPassword, passwordFields, passwordIn } from "./passwords.js";
 
 const ROLES_SUGGESTED = 1000;
 
@@ -28,25 +30,13 @@ const roleLink = (role) => h("a", { href: linkWith("access/roles", "role", role)
 const patch = (user, fields) => change("PATCH", "/users", fields, named(user));
 const isOwn = (user) => account.value?.enabled && user === account.value.user;
 
-/** @param {import("./form.js").Fields} fields */
-function passwordFields({ text }) {
-  const hidden = { type: "password", autocomplete: "new-password" };
-  return [text("Password", "password", hidden), text("The same again", "again", hidden)];
-}
-
-/** @param {Record<string, any>} values */
-function passwordIn({ password, again }) {
-  if (password !== again) throw new Error("The two passwords differ.");
-  return password;
-}
-
 async function addUser() {
   const name = await fillIn(
     "Add a user",
     "Add",
     (fields) => [
       fields.text("Name", "name"),
-      fields.check("Without a password: only API tokens and certificates, for good", "without"),
+      fields.check("Without a password: only API tokens and certificates", "without"),
       !fields.values.without && passwordFields(fields),
     ],
     async (values) => {
@@ -59,7 +49,8 @@ async function addUser() {
 }
 
 async function changePassword(user) {
-  const effect = isOwn(user) ? "You have to log in again." : "The user has to log in again.";
+  if (isOwn(user) && account.value?.hasPassword && credentials.token) return changeOwnPassword();
+  const effect = "The user's logins end. Its API tokens and certificates still work.";
   const done = await fillIn(
     `New password for ${user}`,
     "Change",
@@ -206,7 +197,9 @@ function userPage(user, reload) {
     heading(
       inLine(name),
       linksOf(name, "button"),
-      user.has_password && rootButton("Change password", () => changePassword(name)),
+      rootButton(user.has_password ? "Change password" : "Give a password", () =>
+        changePassword(name).then(reload),
+      ),
       !isProtected(name) && rootButton("Delete", () => deleteUser(name), { class: "danger" }),
     ),
     !user.has_password &&

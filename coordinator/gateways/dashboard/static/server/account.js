@@ -8,7 +8,8 @@ import { credentials, forgetLogin, noteUser } from "./credentials.js";
 
 /**
  * @typedef {{start: string, end: string | null}} Range A range of keys. `end` is exclusive; null means no end.
- * @typedef {{user: string | null, enabled: boolean, root: boolean, mayRead: Range[], mayWrite: Range[]}} Account
+ * @typedef {{user: string | null, hasPassword: boolean, enabled: boolean, root: boolean, mayRead: Range[],
+ *   mayWrite: Range[]}} Account
  */
 
 /** @type {Observable<Account | null>} The value is null until the node has identified the user. */
@@ -32,6 +33,7 @@ export async function identify() {
   credentials.page = me.page_token;
   const found = {
     user,
+    hasPassword: me.users_enabled && me.has_password,
     enabled: me.users_enabled,
     root: !me.users_enabled || me.roles.includes("root"),
     mayRead: rangesOf(me.may_read),

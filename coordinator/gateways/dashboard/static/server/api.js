@@ -14,6 +14,7 @@ const PENDING_MS = 1000;
  * @property {Record<string, string>} [headers]
  * @property {boolean} [readOnly] Whether the request changes no data, and so is never reported as a pending change.
  *   By default, that is only assumed of GET.
+ * @property {boolean} [replacesToken] Whether this is the request for which `credentials.replacing` waits.
  */
 
 /** Why a request failed. */
@@ -103,6 +104,11 @@ export async function send(url, options = {}) {
   const problem = await response
     .json()
     .catch(() => ({ error: `The node responds with status ${response.status}.` }));
+  if (response.status === 401 && credentials.replacing && !options.replacesToken) {
+    // A new password ends the old token before the new one arrives.
+    await credentials.replacing;
+    return send(url, options);
+  }
   if (response.status === 401 && token === credentials.token) {
     credentials.keep("");
     credentials.renew();
@@ -136,8 +142,8 @@ export const read = async (path, parameters, signal) =>
  * @param {Options} [options]
  * @returns {Promise<any>}
  */
-export async function change(method, path, document, parameters, { headers, readOnly } = {}) {
+export async function change(method, path, document, parameters, { headers, ...others } = {}) {
   const body = document === undefined ? undefined : stringify(document);
-  const options = { method, body, readOnly, headers: { ...JSON_BODY, ...headers } };
+  const options = { method, body, ...others, headers: { ...JSON_BODY, ...headers } };
   return (await send(urlOf(path, parameters), options)).json();
 }

@@ -30,6 +30,8 @@ export const credentials = {
   page: "",
   /** Fetches the user's identity and the CSRF token again. account.js sets this function. */
   renew: async () => {},
+  /** Settles when a change of the own password has ended, and the new token is kept. It is null at other times. */
+  replacing: /** @type {Promise<unknown> | null} */ (null),
 
   /** @param {string} token */
   keep(token) {
