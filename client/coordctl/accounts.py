@@ -31,7 +31,7 @@ from coordctl.permissions import (
 from coordctl.service_names import service_names
 from coordctl.subscribers import found_through_dns
 from coordctl.wide_prefixes import confirm_cut, yes_option
-from coordinator_client import Access, Client, Permission, errors
+from coordinator_client import Access, Client, Permission, Token, errors
 from coordinator_client._model.calls import parse_endpoints
 from coordinator_client._transport.credentials import (
     TOKEN_FILE_VARIABLE,
@@ -57,13 +57,25 @@ def show_names(field: str, names: tuple[str, ...]) -> None:
 @click.command(short_help="Logs in, so that later commands need no password.")
 @click.argument("name", type=arguments.text, required=False)
 @password_file
+@click.option(
+    "--jwt-file",
+    type=click.File("rb"),
+    help="Logs a CI job in with the JWT of its provider, which is read from this file; - is standard input.",
+)
 @shared_options
-def login(name: str | None, password_file: BinaryIO | None) -> None:
+def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO | None) -> None:
     """Logs in, so that later commands and programs need no password.
 
     Stores a login token for the nodes in --endpoints, in a file that only you can read. The token is valid until it
     expires, you log out, or the password is changed.
     """
+    if jwt_file is not None:
+        if name or password_file:
+            raise click.UsageError("--jwt-file takes neither a user's name nor a password")
+        if not (jwt := jwt_file.read(1 << 20).decode("utf-8-sig", "replace").strip()):
+            raise click.UsageError("the file of --jwt-file is empty")
+        with options().connect() as client:
+            return _keep(client.issue_job_token(jwt))
     given, password = options().credentials
     name = name or given or os.environ.get(USER_VARIABLE)
     if not name:
@@ -71,7 +83,12 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
     if password is None or name != given:
         password = read_password(password_file, f"Password of {name}")
     with options().connect(name, password) as client:
-        issued = client.issue_token(name, password)
+        return _keep(client.issue_token(name, password))
+
+
+def _keep(issued: Token) -> None:
+    """Stores a login, and reports it."""
+    name = issued.user
     path = StoredTokens().store(
         parse_endpoints(options().endpoints),
         name,

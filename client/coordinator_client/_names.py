@@ -55,6 +55,7 @@ lazy from coordinator_client._model.records import Permission as Permission
 lazy from coordinator_client._model.records import Role as Role
 lazy from coordinator_client._model.records import SavedSnapshot as SavedSnapshot
 lazy from coordinator_client._model.records import SessionRecord as SessionRecord
+lazy from coordinator_client._model.records import SignOnChange as SignOnChange
 lazy from coordinator_client._model.records import Token as Token
 lazy from coordinator_client._model.records import User as User
 lazy from coordinator_client._model.values import Cause as Cause

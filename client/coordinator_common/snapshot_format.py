@@ -157,6 +157,7 @@ class Section(enum.IntEnum):
     FOLDERS = 12
     FORMER_RIGHTS = 13
     DELETED_USERS = 14
+    SIGN_ON = 15
     DETAILED_KEYS = 11
     """Like KEYS, for frames in which a key has Consul's or ZooKeeper's metadata. Plain KEYS frames decode faster."""
     END = 6

@@ -34,6 +34,8 @@ from coordinator.state.commands import (
     SetPassword,
     SetPermissions,
     SetRoles,
+    SetSignOn,
+    SignOnUser,
     unhandled,
 )
 from coordinator.state.model import Access, signed_id
@@ -120,6 +122,10 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
             return change("set roles", user=user)
         case ReplaceToken(user=user, token=token):
             return change("change token", user=user, token=token.id[:8])
+        case SetSignOn():
+            return change("set sign-on")
+        case SignOnUser(user=user):
+            return change("sign on", user=user)
         case EnableAuth():
             return change("enable authentication")
         case DisableAuth():

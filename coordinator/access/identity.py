@@ -17,6 +17,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.net.rpc import Call
 from coordinator.node.interface import Node
 from coordinator.state.accounts import ROOT
+from coordinator_common.sign_on import is_signed_on
 
 ROOT_CERTIFICATES_MAX = 1_000
 """The maximum number of root's certificates that are remembered, so that the audit log records each only once."""
@@ -187,5 +188,6 @@ def user_in(certificate: Mapping[str, Any]) -> str:
         return ""
     attributes = dict(each for names in certificate.get("subject", ()) for each in names)
     name = str(attributes.get("commonName", ""))
-    # Names that contain NUL are reserved for the members' internal work.
-    return "" if "\0" in name else name
+    # Names that contain NUL are reserved for the members' internal work. A certificate must not outlast the
+    # short login of a user of single sign-on.
+    return "" if "\0" in name or is_signed_on(name) else name

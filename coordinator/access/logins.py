@@ -5,7 +5,7 @@ import hashlib
 import hmac
 import math
 import secrets
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from coordinator.access import tokens
 from coordinator.access.login_queue import LoginQueue, source_of
 from coordinator.access.logouts import Logouts
+from coordinator.access.sign_on.service import SignOn
 from coordinator.audit.entries import LOGIN, OK, Event, host_of, short
 from coordinator.audit.log import Record
 from coordinator.errors import RequestError, Status, too_many_bytes
@@ -94,6 +95,7 @@ class Logins:
         self._thread = ThreadPoolExecutor(1, "passwords")
         self.queue = LoginQueue(limits)
         self.logouts = Logouts(node, record)
+        self.sign_on = SignOn(node, self.admit, record)
         self.suspensions = 0
         """How often the shortcut was suspended."""
         # Correct pairs of name and password are cached under an HMAC, whose key only this process has.
@@ -173,9 +175,19 @@ class Logins:
             raise error_of(PASSWORD_CHANGED)
         return self._issue(name, user.epoch, self._ttl_ms, tokens.Kind.NATIVE)
 
-    async def in_turn[ResultT](self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
-        """Runs `check`, which verifies other credentials, in the same queue as passwords. Raises RequestError."""
-        return await self.queue.run(_source(), name, check)
+    async def take_turn(self, name: str) -> None:
+        """Waits for a turn to check a JWT. Raises RequestError.
+
+        The check itself runs outside the queue, so that passwords never wait for a provider.
+        """
+        await self.queue.run(_source(), name, partial(asyncio.sleep, 0))
+
+    async def admit(self, name: str, deadline: float) -> None:
+        """Takes a turn, and waits until this member is up to date. Raises RequestError if authentication is off."""
+        await self.take_turn(name)
+        await self._node.read(local=False, min_revision=0, deadline=deadline)
+        if not self._node.state.accounts.enabled:
+            raise authentication_off()
 
     def last_token(self, name: str, password: str) -> str:
         """Returns the non-expiring token of this client's last login, or "" if the client must log in."""

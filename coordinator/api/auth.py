@@ -18,6 +18,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.api.audit import AuditSearch
 from coordinator.api.convert import Converter
+from coordinator.api.sign_on import SignOnMethods
 from coordinator.audit.log import AuditLog
 from coordinator.errors import invalid
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
@@ -96,8 +97,10 @@ class AuthService:
         )
         login = Unary("Login", pb.LoginRequest, pb.LoginResponse, self.login, logs_in=True)
         logout = Unary("Logout", pb.LogoutRequest, pb.AuthResponse, self.logout, logs_in=True)
+        sign_on = SignOnMethods(self._node, self._logins).methods
         return Service(
-            "coordinator.v1.Auth", (login, logout, *(Unary(*method) for method in methods))
+            "coordinator.v1.Auth",
+            (login, logout, *sign_on, *(Unary(*method) for method in methods)),
         )
 
     # --- login ------------------------------------------------------------------------------------------

@@ -18,7 +18,6 @@ import msgspec
 from sortedcontainers import SortedList
 
 from coordinator.state.commands import (
-    AccountChange,
     AddRole,
     AddToken,
     AddUser,
@@ -32,6 +31,7 @@ from coordinator.state.commands import (
     GrantAccess,
     GrantPermission,
     GrantRole,
+    LocalChange,
     Op,
     Put,
     Range,
@@ -59,6 +59,7 @@ from coordinator.state.model import (
     User,
 )
 from coordinator.state.results import Code, Done, Failure
+from coordinator.state.sign_on.config import SignOnRecord
 from coordinator.state.view import bounds, prefix_end
 
 ROOT = "root"
@@ -304,7 +305,7 @@ _NOTHING = Rights()
 
 # --- the accounts -----------------------------------------------------------------------------------
 
-Record = User | Role | FormerRights | DeletedUser
+Record = User | Role | FormerRights | DeletedUser | SignOnRecord
 _USER, _ROLE = b"u", b"r"
 """What precedes the names of users and roles in `Accounts.rights_changes`."""
 
@@ -361,9 +362,11 @@ class FrozenAccounts:
         roles: CopyOnWriteMap[str, Role],
         former: CopyOnWriteMap[str, FormerRights],
         deleted: CopyOnWriteMap[str, DeletedUser],
+        sign_on: CopyOnWriteMap[str, SignOnRecord],
         page_max: int,
     ) -> None:
-        self._sources = (users, roles, former, deleted)
+        self._sources = (users, roles, former, deleted, sign_on)
+        self._sign_on: FrozenMap[str, SignOnRecord] = sign_on.freeze()
         self._deleted: FrozenMap[str, DeletedUser] = deleted.freeze()
         self._former: FrozenMap[str, FormerRights] = former.freeze()
         self._users: FrozenMap[str, User] = users.freeze()
@@ -372,18 +375,20 @@ class FrozenAccounts:
 
     def release(self) -> None:
         """Releases the frozen accounts, which must not be read afterwards."""
-        users, roles, former, deleted = self._sources
+        users, roles, former, deleted, sign_on = self._sources
+        sign_on.release(self._sign_on)
         deleted.release(self._deleted)
         former.release(self._former)
         users.release(self._users)
         roles.release(self._roles)
 
     def records(self) -> Iterator[Sequence[Record]]:
-        """Yields the users, the roles, the former rights and the deleted users, in pages."""
+        """Yields the users, the roles, the former rights, the deleted users and the records of sign-on, in pages."""
         yield from self.users()
         yield from self.roles()
         yield from self.former()
         yield from self.deleted()
+        yield from self.sign_on()
 
     def users(self) -> Iterator[list[User]]:
         """Yields the users, ascending by name, in pages."""
@@ -404,6 +409,11 @@ class FrozenAccounts:
         """Yields the deleted users, ascending by name, in pages."""
         for page in self._deleted.pages(self._page_max):
             yield [deleted for _, deleted in page]
+
+    def sign_on(self) -> Iterator[list[SignOnRecord]]:
+        """Yields the records of single sign-on, ascending by name, in pages."""
+        for page in self._sign_on.pages(self._page_max):
+            yield [record for _, record in page]
 
 
 class Accounts:
@@ -433,6 +443,8 @@ class Accounts:
         self._roles: CopyOnWriteMap[str, Role] = CopyOnWriteMap()
         self._former: CopyOnWriteMap[str, FormerRights] = CopyOnWriteMap()
         self._deleted: CopyOnWriteMap[str, DeletedUser] = CopyOnWriteMap()
+        self.sign_on: CopyOnWriteMap[str, SignOnRecord] = CopyOnWriteMap()
+        """The records of single sign-on, by name. Only `load` and `remove_of_sign_on` may change them."""
         # The API tokens with their users, by id and by hash.
         self._tokens: dict[str, tuple[str, ApiToken]] = {}
         self._token_ids: dict[bytes, str] = {}
@@ -549,7 +561,7 @@ class Accounts:
 
     # --- changes ------------------------------------------------------------------------------------
 
-    def change(self, change: AccountChange, store_revision: int = 0) -> Done | Failure:
+    def change(self, change: LocalChange, store_revision: int = 0) -> Done | Failure:
         """Applies a change, or returns why it can't be applied.
 
         `store_revision` is the current revision of the keys. A new user records it as its `created_revision`.
@@ -582,15 +594,21 @@ class Accounts:
         return concerned
 
     def load(self, record: Record) -> None:
-        """Stores a record without any checks: one from a snapshot, the former rights of a user, or a deleted user."""
+        """Stores a record without any checks: one from a snapshot, or any other than a user or a role."""
         if isinstance(record, User):
             self._set(self._users, record.name, record)
         elif isinstance(record, DeletedUser):
             self._set(self._deleted, record.name, record)
+        elif isinstance(record, SignOnRecord):
+            self._set(self.sign_on, record.name, record)
         else:
             self._set(
                 self._roles if isinstance(record, Role) else self._former, record.name, record
             )
+
+    def remove_of_sign_on(self, name: str) -> None:
+        """Removes an existing record of single sign-on."""
+        self._remove(self.sign_on, name)
 
     def forget_former(self, kept: Collection[str]) -> None:
         """Removes the former rights of all names that are not in `kept`."""
@@ -928,7 +946,9 @@ class Accounts:
 
     def freeze(self, page_max: int) -> FrozenAccounts:
         """Returns a view of the accounts as they are now. The caller reads it in pages, and must then release it."""
-        return FrozenAccounts(self._users, self._roles, self._former, self._deleted, page_max)
+        return FrozenAccounts(
+            self._users, self._roles, self._former, self._deleted, self.sign_on, page_max
+        )
 
     def containers(self) -> Iterator[dict[Any, Any] | SortedList]:
         """Yields the containers that grow with the content, so that `ReplacedStates` can empty them in steps."""
@@ -936,6 +956,7 @@ class Accounts:
         yield from self._roles.containers()
         yield from self._former.containers()
         yield from self._deleted.containers()
+        yield from self.sign_on.containers()
 
 
 _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {

@@ -22,6 +22,7 @@ from typing import Annotated, Never
 import msgspec
 
 from coordinator.state.model import Acl, ApiToken, Cause, Identity, Permission, RaisedAlarm
+from coordinator.state.sign_on.config import Config
 
 FORMAT_VERSION = 1
 TIMED_FORMAT_VERSION = 2
@@ -692,11 +693,30 @@ class ReplaceToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="
     token: ApiToken
 
 
+class SetSignOn(msgspec.Struct, frozen=True, array_like=True, tag="os"):
+    """Replaces the configuration of single sign-on; see `sign_on/rules.py`."""
+
+    config: Config
+    client_secret: str = ""
+
+
+class SignOnUser(msgspec.Struct, frozen=True, array_like=True, tag="ou"):
+    """Creates or updates the user of a person or a job whose JWT was verified; see `sign_on.config.Identity`."""
+
+    user: str
+    digest: str
+    grounds: tuple[str, ...]
+    config_revision: int
+    """The `Configured.revision` under which the JWT was verified. The command fails under any other."""
+    mark: str = ""
+    """The name of a `UsedMark` to add. The command fails if the mark exists or has expired."""
+
+
 Replacement = SetPermissions | SetRoles | ReplaceToken
 """Changes that do atomically what would otherwise take several grants and revocations; see `access/replacements.py`."""
 AccessChange = GrantAccess | RevokeAccess
 """Changes of the right to read or to write that leave the other right as it is when they are applied."""
-AccountChange = (
+LocalChange = (
     AddUser
     | DeleteUser
     | ChangePassword
@@ -714,6 +734,8 @@ AccountChange = (
     | Replacement
     | AccessChange
 )
+SignOnChange = SetSignOn | SignOnUser
+AccountChange = LocalChange | SignOnChange
 
 
 def note_of(change: AccountChange) -> Put | None:

@@ -13,7 +13,7 @@ from coordinator.state import commands as c
 from coordinator.state import model
 from coordinator.state.accounts import LOGOUTS
 from coordinator.state.consul.sessions import record_key
-from coordinator.state.description import NEEDS_ACCOUNTS, Description, Proposer
+from coordinator.state.description import NEEDS_ACCOUNTS, NEEDS_SIGN_ON, Description, Proposer
 from coordinator.state.transaction import UNDECODABLE, nests_too_deep, put_with_compare
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes import describing as znodes
@@ -111,6 +111,8 @@ def _change_accounts(command: c.ChangeAccounts, _: bytes) -> Description:
         # The note is a key that is written together with the change. It is left out of `puts`, because a command with
         # puts is refused while the store is full, and revoking rights must stay possible then.
         any_change = replace(any_change, effect=note)
+    if isinstance(command.change, c.SignOnChange):
+        return replace(any_change, version=model.SIGN_ON_VERSION, too_early=NEEDS_SIGN_ON)
     if isinstance(command.change, c.AccessChange):
         return replace(any_change, version=model.ACCESS_CHANGES_VERSION)
     if isinstance(command.change, c.SetPassword):

@@ -20,6 +20,10 @@ NEEDS_NEWER_VERSION = Failure(
 
 Such a command is refused before it enters the log.
 """
+NEEDS_SIGN_ON = Failure(
+    Code.OLD_VERSION,
+    f"single sign-on can be used when all members run a release that knows it, {_UPGRADE}",
+)
 NEEDS_ACCOUNTS = Failure(
     Code.OLD_VERSION,
     f"users and roles can be used when all members run a release that knows them, {_UPGRADE}",

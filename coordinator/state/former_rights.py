@@ -11,10 +11,10 @@ from functools import cache
 
 from coordinator.state.accounts import Accounts, Need, Rights
 from coordinator.state.commands import (
-    AccountChange,
     DeleteRole,
     DeleteUser,
     GrantPermission,
+    LocalChange,
     RevokeAccess,
     RevokePermission,
     RevokeRole,
@@ -41,7 +41,7 @@ _NONE = Rights()
 
 
 def change_accounts(
-    accounts: Accounts, change: AccountChange, authors: Collection[str], revision: int
+    accounts: Accounts, change: LocalChange, authors: Collection[str], revision: int
 ) -> Done | Failure:
     """Makes a change as `Accounts.change` does, and records the rights to the catalog that authors lose by it.
 
@@ -75,7 +75,7 @@ def since(accounts: Accounts, author: str, revision: int) -> Rights:
     return Rights.together([present, Rights(lost)])
 
 
-def _losing(accounts: Accounts, change: AccountChange, authors: Collection[str]) -> Iterator[User]:
+def _losing(accounts: Accounts, change: LocalChange, authors: Collection[str]) -> Iterator[User]:
     """Yields the authors whom a change may leave with fewer rights to the catalog."""
     if isinstance(change, DeleteUser | RevokeRole | SetRoles):
         name = change.name if isinstance(change, DeleteUser) else change.user

@@ -82,6 +82,7 @@ from coordinator.state.model import (
     NEW_SECRET_VERSION,
     NONCES_VERSION,
     RESTORED_LONG,
+    SIGN_ON_VERSION,
     SYSTEM,
     VERSION,
     Batch,
@@ -112,6 +113,7 @@ from coordinator.state.results import (
 from coordinator.state.scrub import Scrub
 from coordinator.state.session_end import Transfers, plan_session_end, transfers_by_session
 from coordinator.state.sessions import USER_RESULTS_VERSION, Sessions
+from coordinator.state.sign_on import rules as sign_on
 from coordinator.state.sizes import sizes_of
 from coordinator.state.snapshot import Capture, Prepared
 from coordinator.state.stamp_time import StampTime
@@ -777,6 +779,21 @@ class StateMachine:
 
     def _change_accounts(self, command: ChangeAccounts) -> Result:
         change = command.change
+        if isinstance(change, commands.SignOnChange):
+            rules = sign_on.SignOnRules(
+                self.accounts, self._change_locally, self._count_holdings, self.time.time_ms
+            )
+            if isinstance(change, commands.SetSignOn):
+                return rules.configure(change)
+            return rules.admit(change)
+        if self._version >= SIGN_ON_VERSION and (refused := sign_on.refusal(change)):
+            return refused
+        return self._change_locally(change, command.author)
+
+    def _count_holdings(self, user: str) -> tuple[int, int]:
+        return self.session_holdings.of(user).count, self.key_holdings.of(user).count
+
+    def _change_locally(self, change: commands.LocalChange, author: str = SYSTEM) -> Result:
         if self._version < IDENTITY_VERSION:
             return self.accounts.change(change)
         if isinstance(change, DeleteUser) and self._version >= DELETION_STEPS_VERSION:
@@ -790,10 +807,11 @@ class StateMachine:
             result = former_rights.change_accounts(self.accounts, change, authors, self.revision)
         if isinstance(change, DeleteUser) and not isinstance(result, Failure):
             self._sessions.disown(change.name)
+            sign_on.forget(self.accounts, change.name)
             if self._version >= DELETED_USERS_VERSION:
                 user_deletion.remember(self.accounts, change.name, self.time.time_ms)
         if (note := commands.note_of(change)) is not None and not isinstance(result, Failure):
-            return self._write(Write(note, author=command.author))
+            return self._write(Write(note, author=author))
         return result
 
     def _use_version(self, command: UseVersion) -> Result:

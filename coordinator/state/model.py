@@ -29,8 +29,8 @@ The version decides what commands and snapshots may contain. Each version has ad
    ACLs and counters, and the former rights of authors;
 5. commands that replace the permissions of a role, the roles of a user, or a token;
 6. operators' decisions that outlast the programs and deployments that they are about, and commands that grant or
-   revoke a single right, and the times at which users were deleted. The switch to it replaces the secret that signs
-   logins.
+   revoke a single right, the times at which users were deleted, and single sign-on. The switch to it replaces the
+   secret that signs logins.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -72,6 +72,8 @@ DECISIONS_VERSION = 6
 """The first version of the state that applies the records of operators' decisions to instances (`decisions.py`)."""
 DELETED_USERS_VERSION = 6
 """The first version of the state that has `DeletedUser`."""
+SIGN_ON_VERSION = 6
+"""The first version of the state that has single sign-on (`sign_on/`)."""
 NEW_SECRET_VERSION = 6
 """The switch to this version replaces the secret that signs logins, which the backups of earlier releases contain."""
 LAST_CHANGES_VERSION = 6

@@ -69,6 +69,8 @@ class Code(enum.IntEnum):
     """
     PASSWORD_CHANGED = 40
     """The password that a command was to replace is no longer the user's."""
+    SIGN_ON = 32
+    """The command breaks a rule of single sign-on (`sign_on/rules.py`)."""
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):

@@ -60,6 +60,7 @@ from coordinator.state.model import (
 from coordinator.state.results import Result
 from coordinator.state.schemas import Get
 from coordinator.state.sessions import RESULTS_MAX, RequestResults, Sessions
+from coordinator.state.sign_on.config import SignOnRecord
 from coordinator.state.transaction import SEQUENCE_MAX
 from coordinator.state.znodes.tree import Folder
 from coordinator_common.snapshot_format import STATE_MAGIC as MAGIC
@@ -127,6 +128,7 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     folders: int = 0
     former_rights: int = 0
     deleted_users: int = 0
+    sign_on: int = 0
 
 
 # --- writing ------------------------------------------------------------------------------------
@@ -153,6 +155,7 @@ COUNTED = (
     Section.FOLDERS,
     Section.FORMER_RIGHTS,
     Section.DELETED_USERS,
+    Section.SIGN_ON,
 )
 """The sections whose records are counted, in the order of the fields of `End`."""
 
@@ -228,6 +231,8 @@ def _parts(state: FrozenState) -> Iterator[Part]:
         yield partial(writer.add, Section.FORMER_RIGHTS, former)
     for deleted in state.accounts.deleted():
         yield partial(writer.add, Section.DELETED_USERS, deleted)
+    for sign_on in state.accounts.sign_on():
+        yield partial(writer.add, Section.SIGN_ON, sign_on)
     yield writer.end
 
 
@@ -384,6 +389,7 @@ _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.FOLDERS: msgspec.msgpack.Decoder(list[Folder]),
     Section.FORMER_RIGHTS: msgspec.msgpack.Decoder(list[FormerRights]),
     Section.DELETED_USERS: msgspec.msgpack.Decoder(list[DeletedUser]),
+    Section.SIGN_ON: msgspec.msgpack.Decoder(list[SignOnRecord]),
 }
 _plain_puts = msgspec.msgpack.Decoder(list[Annotated[list[PlainPut], msgspec.Meta(min_length=1)]])
 
@@ -544,6 +550,7 @@ class _Restoration:
             self._take_folders(records.of(Section.FOLDERS)),
             self._take_accounts(records.of(Section.FORMER_RIGHTS)),
             self._take_accounts(records.of(Section.DELETED_USERS)),
+            self._take_accounts(records.of(Section.SIGN_ON)),
         )
         _require(list(records.of(Section.END)) == [End(*counts)], "its sections are not complete")
         _require(records.exhausted, "there is more data after its end")
@@ -555,12 +562,12 @@ class _Restoration:
             "its version has no archive",
         )
         _require(
-            self._head.version >= FORMER_RIGHTS_VERSION or not counts[-2],
+            self._head.version >= FORMER_RIGHTS_VERSION or not counts[-3],
             "its version has no former rights",
         )
         _require(
-            self._head.version >= DELETED_USERS_VERSION or not counts[-1],
-            "its version has no deleted users",
+            self._head.version >= DELETED_USERS_VERSION or not any(counts[-2:]),
+            "its version has no deleted users and no sign-on",
         )
         return Prepared((self._head, self._keyspace, self._sessions, self._accounts, self._archive))
 
@@ -589,6 +596,7 @@ class _Restoration:
             self._take_folders(records.of(Section.FOLDERS))
             self._take_accounts(records.of(Section.FORMER_RIGHTS))
             self._take_accounts(records.of(Section.DELETED_USERS))
+            self._take_accounts(records.of(Section.SIGN_ON))
             _require(bool(list(records.of(Section.END))), "it ends too early")
             stopped_in = None
         if earlier is not None and stopped_in is not None:

@@ -15,6 +15,7 @@ from coordinator.state.consul.sessions import TOKEN_USERS
 from coordinator.state.model import DeletedUser
 from coordinator.state.results import Code, Failure, Result
 from coordinator.state.sessions import Sessions
+from coordinator_common.sign_on import is_signed_on
 
 STEP_SESSIONS = 1_000
 """The number of sessions that one command detaches, at about 8 µs each.
@@ -30,9 +31,9 @@ def is_remembered(name: str) -> bool:
     """Returns whether the deletion of a user is recorded.
 
     The name root never passes to somebody else, and its certificate may be the only way in. The users of Consul's
-    tokens have no certificates, and come and go in large numbers.
+    tokens and of single sign-on have no certificates, and come and go in large numbers.
     """
-    return name != ROOT and not name.startswith(TOKEN_USERS)
+    return name != ROOT and not name.startswith(TOKEN_USERS) and not is_signed_on(name)
 
 
 def remember(accounts: Accounts, name: str, time_ms: int) -> None:

@@ -62,7 +62,8 @@ TOPICS: dict[str, dict[str, str]] = {
         "Backups and compaction": "Client.save_snapshot SavedSnapshot Client.compact",
         "Authentication": """
             Client.auth_status Client.enable_auth Client.disable_auth Client.issue_token Client.log_out
-            Client.create_api_token Client.api_tokens Client.revoke_api_token AuthStatus Token ApiToken""",
+            Client.create_api_token Client.api_tokens Client.revoke_api_token Client.issue_job_token
+            Client.get_sign_on Client.set_sign_on AuthStatus Token ApiToken SignOnChange""",
         "Users": """
             Client.add_user Client.users Client.get_user Client.change_password Client.grant_role
             Client.revoke_role Client.delete_user User""",

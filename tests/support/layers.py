@@ -51,7 +51,8 @@ PACKAGES = {
     "state": allow(
         "errors",
         "msgspec sortedcontainers xxhash coordinator_common.key_ttl coordinator_common.session_marks "
-        "coordinator_common.snapshot_format coordinator_common.services.decisions coordinator_common.lock_keys",
+        "coordinator_common.snapshot_format coordinator_common.services.decisions coordinator_common.lock_keys "
+        "coordinator_common.sign_on",
         "time random os logging asyncio uuid secrets",
     ),
     "consensus.engine": allow(
@@ -104,8 +105,12 @@ PACKAGES = {
         f"{NODE}",
         "argon2 msgspec coordinator_common.diagnosis.facts coordinator_common.printing "
         "coordinator_common.files.json_text coordinator_common.flags coordinator_common.quota_keys "
-        "coordinator_common.whole_permissions coordinator_common.lock_keys "
+        "coordinator_common.whole_permissions coordinator_common.lock_keys coordinator_common.sign_on "
         "coordinator_common.certificates.revoked coordinator_common.subtrees.kinds",
+    ),
+    "access.sign_on": allow(
+        "errors net.rpc net.outbound audit access.tokens state.accounts state.sign_on " + NODE,
+        "aiohttp cryptography jwt msgspec yarl coordinator_common.sign_on",
     ),
     "catalog": allow(
         "audit.entries naming node.messages state.decisions state.former_rights "
@@ -119,7 +124,8 @@ PACKAGES = {
     ),
     "api": allow(
         "errors settings.core net.rpc net.batches net.protobuf net.proxies naming access audit catalog "
-        f"node.sessions.policy node.messages state.accounts state.past state.view work {NODE}",
+        "node.sessions.policy node.messages state.accounts state.description state.past state.sign_on state.view "
+        f"work {NODE}",
         "coordinator_client.pb google.protobuf msgspec structlog",
     ),
     "net.proxies": allow("", "coordinator_common.addresses coordinator_common.session_marks"),
@@ -142,8 +148,8 @@ PACKAGES = {
     ),
     "gateways.consul.acl": allow(
         "access.account_changes access.api_tokens access.identity access.tokens audit.entries gateways.consul "
-        f"access.replacements state.consul.sessions {GATEWAY}",
-        "aiohttp cryptography jwt msgspec structlog coordinator_common.purposes coordinator_client.errors",
+        f"access.replacements access.sign_on net.outbound.tls state.consul.sessions {GATEWAY}",
+        "aiohttp msgspec structlog coordinator_common.purposes coordinator_client.errors",
     ),
     "gateways.consul.saved_state": allow(
         f"consensus.disk consensus.snapshots gateways.consul state.consul.sessions state.machine {GATEWAY}",

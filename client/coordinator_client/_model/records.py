@@ -4,6 +4,7 @@ import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
+from typing import Any
 
 from coordinator_common.prefixes import prefix_end
 
@@ -198,6 +199,18 @@ class Token:
     token: str = field(repr=False)
     ttl_s: float
     """How many seconds the token is valid. Changing the user's password invalidates it earlier."""
+    user: str = ""
+    """The user as whom the token acts."""
+
+
+@dataclass(frozen=True, slots=True)
+class SignOnChange:
+    """The result of `set_sign_on`."""
+
+    section: dict[str, Any]
+    """The section as `get_sign_on` returns it: sorted, and without defaults."""
+    changed: bool
+    """Whether the section or the client's secret differs from what the cluster had."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,14 +44,46 @@ class LoginRequest(_message.Message):
     def __init__(self, user: _Optional[str] = ..., password: _Optional[str] = ..., allow_stale: _Optional[bool] = ...) -> None: ...
 
 class LoginResponse(_message.Message):
-    __slots__ = ("header", "token", "ttl_ms")
+    __slots__ = ("header", "token", "ttl_ms", "user")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     token: str
     ttl_ms: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., token: _Optional[str] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+    user: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., token: _Optional[str] = ..., ttl_ms: _Optional[int] = ..., user: _Optional[str] = ...) -> None: ...
+
+class LoginJobRequest(_message.Message):
+    __slots__ = ("jwt",)
+    JWT_FIELD_NUMBER: _ClassVar[int]
+    jwt: str
+    def __init__(self, jwt: _Optional[str] = ...) -> None: ...
+
+class GetSignOnRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class SetSignOnRequest(_message.Message):
+    __slots__ = ("section", "client_secret", "dry_run")
+    SECTION_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_SECRET_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    section: str
+    client_secret: str
+    dry_run: bool
+    def __init__(self, section: _Optional[str] = ..., client_secret: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+
+class SignOnResponse(_message.Message):
+    __slots__ = ("header", "section", "changed")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SECTION_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    section: str
+    changed: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., section: _Optional[str] = ..., changed: _Optional[bool] = ...) -> None: ...
 
 class LogoutRequest(_message.Message):
     __slots__ = ("token",)

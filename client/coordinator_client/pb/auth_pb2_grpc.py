@@ -42,6 +42,21 @@ class AuthStub:
                 request_serializer=coordinator__client_dot_pb_dot_auth__pb2.LoginRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.FromString,
                 _registered_method=True)
+        self.LoginJob = channel.unary_unary(
+                '/coordinator.v1.Auth/LoginJob',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.LoginJobRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.FromString,
+                _registered_method=True)
+        self.GetSignOn = channel.unary_unary(
+                '/coordinator.v1.Auth/GetSignOn',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.GetSignOnRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.SignOnResponse.FromString,
+                _registered_method=True)
+        self.SetSignOn = channel.unary_unary(
+                '/coordinator.v1.Auth/SetSignOn',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.SetSignOnRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.SignOnResponse.FromString,
+                _registered_method=True)
         self.Logout = channel.unary_unary(
                 '/coordinator.v1.Auth/Logout',
                 request_serializer=coordinator__client_dot_pb_dot_auth__pb2.LogoutRequest.SerializeToString,
@@ -172,6 +187,28 @@ class AuthServicer:
 
     def Login(self, request, context):
         """Returns a token for a user with a password.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def LoginJob(self, request, context):
+        """Returns a short-lived token for the JWT of a CI job that matches a binding of single sign-on. Needs no user.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetSignOn(self, request, context):
+        """Returns the configuration of single sign-on, without the client's secret.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetSignOn(self, request, context):
+        """Replaces the configuration of single sign-on. Running logins get the roles that follow from the new one. Before
+        format 6, it fails with the reason OLD_VERSION.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -345,6 +382,21 @@ def add_AuthServicer_to_server(servicer, server):
                     request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LoginRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.SerializeToString,
             ),
+            'LoginJob': grpc.unary_unary_rpc_method_handler(
+                    servicer.LoginJob,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LoginJobRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.SerializeToString,
+            ),
+            'GetSignOn': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetSignOn,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.GetSignOnRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.SignOnResponse.SerializeToString,
+            ),
+            'SetSignOn': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetSignOn,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.SetSignOnRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.SignOnResponse.SerializeToString,
+            ),
             'Logout': grpc.unary_unary_rpc_method_handler(
                     servicer.Logout,
                     request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LogoutRequest.FromString,
@@ -496,6 +548,87 @@ class Auth:
             '/coordinator.v1.Auth/Login',
             coordinator__client_dot_pb_dot_auth__pb2.LoginRequest.SerializeToString,
             coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LoginJob(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/LoginJob',
+            coordinator__client_dot_pb_dot_auth__pb2.LoginJobRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetSignOn(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/GetSignOn',
+            coordinator__client_dot_pb_dot_auth__pb2.GetSignOnRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.SignOnResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetSignOn(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/SetSignOn',
+            coordinator__client_dot_pb_dot_auth__pb2.SetSignOnRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.SignOnResponse.FromString,
             options,
             channel_credentials,
             insecure,

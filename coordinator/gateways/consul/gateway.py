@@ -77,7 +77,7 @@ def setup(host: Host) -> None:
         *policies.Policies(host.workers).routes,
         *policies.ROLE_ROUTES,
         *templates.ROUTES,
-        *methods.routes(host.workers),
+        *methods.routes(),
         *logins.Logins(host).routes,
         *events.ROUTES,
         *imports.ROUTES,

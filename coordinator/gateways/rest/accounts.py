@@ -36,6 +36,12 @@ class PasswordChange(Struct, kw_only=True, forbid_unknown_fields=True):
     password: Annotated[str, Meta(description="The new password.")]
 
 
+class JobCredentials(Struct, kw_only=True, forbid_unknown_fields=True):
+    """The credentials of a CI job."""
+
+    jwt: Annotated[str, Meta(description="The JWT that the job has from its provider.")]
+
+
 class Logout(Struct, kw_only=True, forbid_unknown_fields=True):
     """The token of the login to end."""
 
@@ -117,6 +123,12 @@ async def log_in(call: HttpCall, body: Credentials) -> Login:
     return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 
+async def log_in_job(call: HttpCall, body: JobCredentials) -> Login:
+    """Exchanges the JWT of a CI job for a short-lived bearer token, if it matches a binding of single sign-on."""
+    login = await call.logins.sign_on.log_in_job(body.jwt, call.deadline_s())
+    return Login(token=login.token, expires_in_s=login.ttl_ms // 1000)
+
+
 async def log_out(call: HttpCall, body: Logout) -> LoggedOut:
     """Ends the login of a token on all nodes, with its streams."""
     await call.logins.logouts.log_out(body.token, call.deadline_s())
@@ -164,6 +176,7 @@ def _ranges(call: HttpCall, access: Access) -> list[KeyRange]:
 
 ENDPOINTS = (
     Endpoint("POST", "/login", log_in, public=True),
+    Endpoint("POST", "/login/job", log_in_job, public=True),
     Endpoint("POST", "/logout", log_out, public=True),
     Endpoint("GET", "/me", describe_caller),
     Endpoint("POST", "/me/password", change_own_password),

@@ -44,6 +44,19 @@ def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
         return _contexts[verify, http, legacy]
 
 
+def context_for_authorities(pem: str) -> ssl.SSLContext:
+    """Returns a context that trusts only the certificates in a text. Raises ValueError if it has none."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if "PRIVATE KEY" in pem:
+        raise ValueError("must not contain a private key")
+    try:
+        context.load_verify_locations(cadata=pem.encode("ascii", "ignore").decode())
+    except ssl.SSLError, ValueError:
+        raise ValueError("must be the text of one or more certificates in PEM") from None
+    return context
+
+
 def import_aiohttp_without_authorities() -> None:
     """Imports aiohttp without the system's CA certificates, which it would load twice and most nodes never use.
 

@@ -352,6 +352,6 @@ Downgrade DrainMachine Enable FinalizeUpgrade GrantPermission GrantRole Hold Joi
 LeaseRevoke Lock Login Logout MemberAdd MemberPromote MemberRemove MemberUpdate MemberUpdateAddress MoveLeader Open
 Proclaim Publish Put Register Resign RevokePermission RevokeRole RevokeToken RoleAdd RoleDelete RoleGrantPermission
 RoleRevokePermission SetQuota SetState Test TransferLeadership Unlock UserAdd UserChangePassword UserDelete
-UserGrantRole UserRevokeRole WriteSubtree GrantAccess RevokeAccess
+UserGrantRole UserRevokeRole WriteSubtree GrantAccess RevokeAccess LoginJob GetSignOn SetSignOn
 """
 """The gRPC methods that write, or are not implemented."""

@@ -39,7 +39,7 @@ def own_tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_log_in_and_out(coordctl: Coordctl) -> None:
-    coordctl.client.answers["issue_token"] = Token("abc", 7200.0)
+    coordctl.client.answers["issue_token"] = Token("abc", 7200.0, "ann")
     done = coordctl.run("--endpoints", "a:1,b:1", "login", "ann", stdin=b"secret\n")
     assert done.stdout.startswith("logged in as ann until 2")
     assert coordctl.client.calls == [("issue_token", ("ann", "secret"), {})]

@@ -39,6 +39,8 @@ from coordinator.state.commands import (
     SetPassword,
     SetPermissions,
     SetRoles,
+    SetSignOn,
+    SignOnUser,
     SuccessorSession,
     Target,
     Txn,
@@ -46,6 +48,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Access, ApiToken, Cause, Permission, RaisedAlarm
+from coordinator.state.sign_on.config import Config, People
 from coordinator_client.pb import kv_pb2
 
 EVERYTHING: list[Command] = [
@@ -93,6 +96,8 @@ EVERYTHING: list[Command] = [
             SetPermissions("ops", (Permission(b"a", None, Access.READ),), True, (b"k", b"v")),
             SetPassword("ann", "hash", 3),
             SetRoles("ann", ("ops",)),
+            SetSignOn(Config(people=People("issuer", "client")), "secret"),
+            SignOnUser("sso~ann~0123456789ab", "digest", ("ops",), 2, "mark"),
             ReplaceToken("ann", ApiToken("id", b"hash")),
         )
     ),

@@ -305,7 +305,8 @@ def test_impossible_snapshots_are_refused(machine: StateMachine) -> None:
     cases.append(("has no former rights", found))
     cases.append(("out of order", found | {Section.FORMER_RIGHTS: former[::-1]}))
     deleted = [["ann", 2], ["bob", 1]]
-    found = found | {Section.DELETED_USERS: deleted, Section.END: [[*found[Section.END][0], 2]]}
+    found = found | {Section.DELETED_USERS: deleted, Section.SIGN_ON: [["m", "1"], ["m", "2"]]}
+    found |= {Section.END: [[*found[Section.END][0], 2, 2]]}
     head = found[Section.HEAD][0]
     cases.append(("has no deleted users", found | {Section.HEAD: [[*head[:4], 5, *head[5:]]]}))
     cases.append(("out of order", found | {Section.DELETED_USERS: deleted[::-1]}))

@@ -1,7 +1,8 @@
 # Generated from coordinator_client/_async/admin/accounts.py by scripts/unasync.py; edit that file instead.
 """The part of the client for users, roles and permissions."""
 
-from collections.abc import Callable, Sequence
+import json
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from coordinator_client import errors
@@ -50,7 +51,39 @@ class Accounts(io.LoopBound):
             user=validation.text(user, "user"), password=_password(password)
         )
         reply = self._connection.call(calls.LOGIN, request, safe=True)
-        return records.Token(reply.token, reply.ttl_ms / 1000)
+        return records.Token(reply.token, reply.ttl_ms / 1000, user)
+
+    def issue_job_token(self, jwt: str) -> records.Token:
+        """Exchanges the JWT of a CI job for a short-lived login token. Needs no rights.
+
+        Raises LoginFailed if the JWT is not valid, and PermissionDenied if it matches no binding of single sign-on.
+        """
+        request = auth_pb2.LoginJobRequest(jwt=validation.text(jwt, "jwt"))
+        reply = self._connection.call(calls.LOGIN_JOB, request, safe=True)
+        return records.Token(reply.token, reply.ttl_ms / 1000, reply.user)
+
+    def get_sign_on(self) -> dict[str, Any]:
+        """Returns the configuration of single sign-on, as the section `sign_on` of an access file. It may be empty."""
+        request = auth_pb2.GetSignOnRequest()
+        reply = self._connection.call(calls.GET_SIGN_ON, request, safe=True)
+        return dict(json.loads(reply.section))
+
+    def set_sign_on(
+        self, section: Mapping[str, Any], *, client_secret: str = "", dry_run: bool = False
+    ) -> records.SignOnChange:
+        """Replaces the configuration of single sign-on, or with `dry_run` only checks it. An empty one turns it off.
+
+        Without `client_secret`, the cluster keeps the secret that it has for the same issuer and client.
+        """
+        try:
+            document = json.dumps(dict(section))
+        except (TypeError, ValueError) as error:
+            signals.pass_on()
+            raise ValueError(f"sign_on must be plain data: {error}") from None
+        secret = validation.text(client_secret, "client_secret") if client_secret else ""
+        request = auth_pb2.SetSignOnRequest(section=document, client_secret=secret, dry_run=dry_run)
+        reply = self._connection.call(calls.SET_SIGN_ON, request, safe=dry_run)
+        return records.SignOnChange(json.loads(reply.section), reply.changed)
 
     def log_out(self, token: str) -> None:
         """Ends the login of a token from `issue_token` on all nodes, unless it has ended already. Needs no rights."""

@@ -6,18 +6,18 @@ Their callers have no right to change accounts, so tokens are created and delete
 import asyncio
 import json
 import uuid
-from functools import partial
 
 import msgspec
 from aiohttp import web
 
 from coordinator.access import api_tokens
+from coordinator.access.sign_on.jwts import InvalidJwtError
 from coordinator.audit.entries import LOGIN, OK, Event, short
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl import methods, tokens
 from coordinator.gateways.consul.acl.accounts import Link
-from coordinator.gateways.consul.acl.claims import Claims, refused, verified
+from coordinator.gateways.consul.acl.claims import Claims, extracted, refused
 from coordinator.gateways.consul.acl.templates import Identity
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.documents import Document, decode
@@ -27,7 +27,6 @@ from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX, Host
 from coordinator.state.accounts import ROLES_MAX, TOKENS_MAX
 from coordinator.state.model import SYSTEM
-from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
@@ -63,8 +62,8 @@ class Logins:
             # sent in the wrong field.
             if self._system.state.accounts.role(methods.METHOD + login.auth_method):
                 details["method"] = short(login.auth_method)
-            check = partial(self._check, login)
-            method, subject, claims = await self._host.logins.in_turn(login.auth_method, check)
+            await self._host.logins.take_turn(login.auth_method)
+            method, subject, claims = await self._check(login)
             details["subject"] = short(subject)
             # Shield the creation, so that a caller who disconnects can't leave behind a user without a token.
             found, secret = await asyncio.shield(self._issue(login, method, claims))
@@ -88,15 +87,12 @@ class Logins:
     async def _check(self, login: Login) -> tuple[methods.Method, str, Claims]:
         if (method := methods.method_named(self._system, login.auth_method)) is None:
             raise refused("there is no such auth method")
-        job = verified, login.bearer_token, method.trust(), self._system.clock.now_s()
+        trust, providers = method.trust(), self._host.logins.sign_on.providers
         try:
-            # The timeout includes the wait for a free worker process. A long wait would hold up the logins that are
-            # queued behind this login.
-            async with asyncio.timeout(methods.CHECKING_S_MAX):
-                found = await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
-        except TimeoutError:
-            raise overloaded(round(1000 * methods.CHECKING_S_MAX)) from None
-        return method, *found
+            found = await providers.verified(login.bearer_token, trust.source, trust.expected)
+        except InvalidJwtError as error:
+            raise refused(str(error)) from None
+        return method, found.get("sub", ""), extracted(found, trust)
 
     async def _bound(self, method: str, claims: Claims) -> tuple[tokens.NewToken, set[Identity]]:
         """Returns the policies, roles and identities that a method's binding rules grant for `claims`.

@@ -3,14 +3,16 @@
 All of them need the role root, or a token whose policy has Consul's `acl` rule.
 """
 
+import asyncio
 import re
 import uuid
-from functools import partial
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
+from coordinator.access.sign_on.jwts import LEEWAY_S, Expected
+from coordinator.access.sign_on.providers import KeySource
 from coordinator.access.user_node import UserNode
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl import sealed, tokens
@@ -24,7 +26,6 @@ from coordinator.gateways.consul.durations import Duration, format_duration
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.work.steps import TimeSlicer
-from coordinator.work.workers import Workers
 
 METHOD, RULE = "consul-auth-method:", "consul-binding-rule:"
 """The name prefixes of the cluster's roles that represent auth methods and binding rules; see `sealed.py`.
@@ -33,8 +34,6 @@ RULE is followed by `<method>:<id>`.
 """
 METHOD_SIZE_BYTES_MAX = 32 * 1024
 RULE_SIZE_BYTES_MAX = 4 * 1024
-CHECKING_S_MAX = 5.0
-LEEWAY_S = 60.0
 POLICY_TYPE, ROLE_TYPE, TEMPLATE_TYPE = "policy", "role", "templated-policy"
 
 _VARIABLE = re.compile(r"\$\{\s*value\.([^\s{}$]+)\s*\}")
@@ -76,17 +75,19 @@ class Method(Document, rename="pascal"):
             config = convert(_Config, self.config)
         except (ValueError, msgspec.ValidationError) as error:
             raise ConsulError(400, f"Invalid Auth Method: {error}") from None
-        if config.jwks_url or config.oidc_discovery_url:
-            raise ConsulError(501, "Fetching keys is not supported: use JWTValidationPubKeys")
-        return Trust(
-            config.jwt_validation_pub_keys,
-            config.jwt_supported_algs,
-            config.bound_issuer,
-            config.bound_audiences,
-            max(config.clock_skew_leeway.seconds or LEEWAY_S, 0.0),
-            config.claim_mappings,
-            config.list_claim_mappings,
+        source = KeySource(
+            issuer=config.oidc_discovery_url,
+            url=config.jwks_url,
+            keys=config.jwt_validation_pub_keys,
+            ca=config.jwks_ca_cert if config.jwks_url else config.oidc_discovery_ca_cert,
         )
+        expected = Expected(
+            issuer=config.bound_issuer or config.oidc_discovery_url,
+            audiences=config.bound_audiences,
+            algorithms=config.jwt_supported_algs,
+            leeway_s=max(config.clock_skew_leeway.seconds or LEEWAY_S, 0.0),
+        )
+        return Trust(source, expected, config.claim_mappings, config.list_claim_mappings)
 
 
 class BindVariables(Document, rename="pascal"):
@@ -188,7 +189,7 @@ async def _list(call: Call, names: list[str]) -> web.Response:
 # --- auth methods -------------------------------------------------------------------------------------
 
 
-async def put_method(workers: Workers, call: Call) -> web.Response:
+async def put_method(call: Call) -> web.Response:
     call.node.require_root()
     wanted = await call.document(Method)
     wanted.name = wanted.name or call.name
@@ -198,7 +199,7 @@ async def put_method(workers: Workers, call: Call) -> web.Response:
         )
     if wanted.max_token_ttl < 0:
         raise ConsulError(400, "Invalid MaxTokenTTL: it is negative")
-    await workers.run(call.node.user, check_trust, wanted.trust(), limit_s=CHECKING_S_MAX)
+    await asyncio.to_thread(check_trust, wanted.trust())
     await mapped.begin(call)
     exists = method_named(call.node, wanted.name) is not None
     if exists and not call.name:
@@ -283,13 +284,12 @@ async def delete_rule(call: Call) -> web.Response:
     return reply(True)
 
 
-def routes(workers: Workers) -> tuple[Route, ...]:
+def routes() -> tuple[Route, ...]:
     """Returns the routes for auth methods and binding rules."""
-    put = partial(put_method, workers)
     return (
         Route("GET", "acl/auth-methods", list_methods),
-        Route("PUT", "acl/auth-method", put),
-        Route("PUT", "acl/auth-method/*", put),
+        Route("PUT", "acl/auth-method", put_method),
+        Route("PUT", "acl/auth-method/*", put_method),
         Route("GET", "acl/auth-method/*", get_method),
         Route("DELETE", "acl/auth-method/*", delete_method),
         Route("GET", "acl/binding-rules", list_rules),

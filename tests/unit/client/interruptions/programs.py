@@ -279,6 +279,7 @@ HOLD_NOTHING = {
     "close_session compact create_api_token create_webhook delete delete_quota delete_role delete_user delete_webhook "
     "deregister disable_auth enable_auth explain_access finalize_upgrade get_role get_session get_user "
     "grant_permission grant_role guarded_put history instances issue_token log_out members promote_member "
+    "get_sign_on issue_job_token set_sign_on "
     "put_flag quotas range remove_member resume_instance revoke_api_token revoke_permission revoke_role roles "
     "save_snapshot service_proxies services sessions set_instance_state set_quota set_service_proxies status "
     "switch_flag test_webhook transfer_leadership update_member_address usage users webhook webhooks",

@@ -8,15 +8,16 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from jwt.utils import base64url_encode
 
+from coordinator.access.sign_on import providers
+from coordinator.access.sign_on.jwts import Expected, InvalidJwtError, verified
 from coordinator.audit.entries import LOGIN
 from coordinator.audit.log import AuditLog
-from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl import logins
 from coordinator.gateways.consul.acl.accounts import TEXTS
-from coordinator.gateways.consul.acl.claims import Claims, Trust, verified
+from coordinator.gateways.consul.acl.claims import Claims, Trust, extracted
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Write
-from coordinator.work.workers import Workers
+from tests.support.oidc_provider import KEYS, Provider
 from tests.unit.gateways.consul.conftest import serving
 from tests.unit.gateways.consul.signing import KEY, OTHER, pem_of, signed
 
@@ -37,13 +38,8 @@ RULE = {
 
 
 @pytest.fixture
-async def consul(monkeypatch):
-    """A member with the auth method and its binding rule. Worker jobs run in this process, which is quicker."""
-
-    async def run(self, user, function, *arguments, limit_s):
-        return function(*arguments)
-
-    monkeypatch.setattr(Workers, "run", run)
+async def consul():
+    """A member with the auth method and its binding rule."""
     async with serving(Limits(logins_per_s_max=1000)) as consul:
         consul.root = await consul.user("root")
         assert (await consul.put("acl/auth-method", METHOD, **consul.root)).status == 200
@@ -116,17 +112,37 @@ async def test_what_gets_no_token(consul):
 
 
 def test_an_audience_must_be_bound_and_the_algorithm_listed():
-    def trust(*algorithms):
-        return Trust((pem_of(KEY),), algorithms, "", (), 0, {"n": "n"}, {"sub": "all"})
+    def verify(token, *algorithms):
+        expected = Expected(issuer="", audiences=(), algorithms=algorithms)
+        return verified(token, [pem_of(KEY)], expected, time.time())
 
-    token = signed(aud=None, n=7)
-    assert verified(token, trust(), time.time()) == (
-        "build",
-        Claims({"n": "7"}, {"all": ("build",)}),
-    )
-    for wrong in ((signed(), trust()), (token, trust("RS256"))):
-        with pytest.raises(RequestError):
-            verified(*wrong, time.time())
+    token, trust = signed(aud=None, n=7), Trust(None, None, {"n": "n"}, {"sub": "all"})
+    assert extracted(verify(token), trust) == Claims({"n": "7"}, {"all": ("build",)})
+    for wrong in ((signed(),), (token, "RS256")):
+        with pytest.raises(InvalidJwtError):
+            verify(*wrong)
+
+
+@pytest.mark.parametrize(("field", "path"), [("JWKSURL", KEYS), ("OIDCDiscoveryURL", "")])
+async def test_keys_from_a_provider(consul, monkeypatch, field, path):
+    monkeypatch.setattr(providers, "INTERVAL_S", 0)
+    async with Provider() as provider:
+        config = CONFIG | {
+            "JWTValidationPubKeys": [],
+            "BoundIssuer": "",
+            field: provider.issuer + path,
+        }
+        await consul.put("acl/auth-method/ci", METHOD | {"Config": config}, **consul.root)
+        claims = {"aud": "consul", "groups": ["shop"], "job": {"name": "web"}}
+        old = provider.jwt(**claims)
+        assert (await log_in(consul, old)).status == 200
+        provider.rotate()
+        assert (await log_in(consul, provider.jwt(**claims))).status == 200
+        assert (await log_in(consul, old)).status == 403
+        foreign = await log_in(consul, provider.jwt(iss="other", **claims))
+        assert foreign.status == (200 if path else 403)
+        del provider.handlers[KEYS]
+        assert "no usable answer" in (await log_in(consul, old)).text
 
 
 @pytest.mark.parametrize(("kind", "field"), [("role", "Roles"), ("policy", "Policies")])
@@ -163,12 +179,6 @@ async def test_a_log_in_ignores_an_old_bearer_token(consul):
     assert (await log_in(consul, Authorization="Bearer old")).status == 200
 
 
-async def test_a_log_in_does_not_wait_long_for_busy_workers(consul, monkeypatch):
-    monkeypatch.setattr(Workers, "run", lambda *_, **__: asyncio.Event().wait())
-    monkeypatch.setattr(logins.methods, "CHECKING_S_MAX", 0.01)
-    assert "overloaded" in (await log_in(consul)).text
-
-
 async def test_deleting_a_method_deletes_its_rules_and_tokens(consul):
     own = {"X_Consul_Token": (await log_in(consul)).json["SecretID"]}
     for _ in "12":
@@ -203,7 +213,10 @@ async def test_bad_methods_and_rules(consul):
         ({"MaxTokenTTL": "-1s"}, 400),
         ({"Description": "x" * 40_000}, 413),
         ({"Config": {}}, 400),
-        ({"Config": {"JWKSURL": "https://keys.example"}}, 501),
+        ({"Config": {"JWKSURL": "ftp://127.0.0.1"}}, 400),
+        ({"Config": {"JWKSURL": "https://127.0.0.1", "JWKSCACert": "ca.pem"}}, 400),
+        ({"Config": {"OIDCDiscoveryURL": "https://127.0.0.1", "BoundIssuer": "ci"}}, 400),
+        ({"Config": CONFIG | {"JWKSURL": "https://127.0.0.1"}}, 400),
         ({"Config": CONFIG | {"BoundIsuer": "ci"}}, 400),
         ({"Config": CONFIG | {"JWTSupportedAlgs": ["HS256"]}}, 400),
         ({"Config": CONFIG | {"JWTValidationPubKeys": ["secret"]}}, 400),
@@ -220,13 +233,13 @@ async def test_bad_methods_and_rules(consul):
 
 
 def test_the_times_of_a_jwt_are_checked_against_the_given_one():
-    trust = Trust((pem_of(KEY),), (), "", (), 10, {}, {})
+    trust = [pem_of(KEY)], Expected(issuer="", audiences=(), leeway_s=10)
     token = signed(aud=None, nbf=1_000, iat=1_000, exp=2_000)
     for now_s in (990, 2_009):
-        assert verified(token, trust, now_s)[0] == "build"
+        assert verified(token, *trust, now_s)["sub"] == "build"
     for now_s, why in ((989, "not yet valid"), (2_010, "expired")):
-        with pytest.raises(RequestError, match=why):
-            verified(token, trust, now_s)
+        with pytest.raises(InvalidJwtError, match=why):
+            verified(token, *trust, now_s)
     for wrong in ([], "soon", float("nan")):
-        with pytest.raises(RequestError, match="must be numbers"):
-            verified(signed(aud=None, nbf=wrong), trust, 1_500)
+        with pytest.raises(InvalidJwtError, match="must be numbers"):
+            verified(signed(aud=None, nbf=wrong), *trust, 1_500)
