@@ -71,10 +71,10 @@ def is_utf8(text: str) -> bool:
 def pairs(context: click.Context, parameter: click.Parameter, given: tuple[str, ...]) -> Any:
     """Returns `NAME=VALUE` options as a dictionary."""
     found = {}
-    for pair in given:
+    for number, pair in enumerate(given, 1):
         name, equals, value = pair.partition("=")
         if not equals or not name:
-            raise click.BadParameter(f"{pair!r} is not of the form NAME=VALUE")
+            raise click.BadParameter(f"entry {number} is not of the form NAME=VALUE")
         found[name] = value
     return found
 

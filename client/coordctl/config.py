@@ -8,7 +8,7 @@ from typing import BinaryIO
 import click
 from click.core import ParameterSource
 
-from coordctl import arguments, output
+from coordctl import arguments, output, secrets
 from coordctl.config_effect import report_effect, undo_command, wait_option
 from coordctl.config_files.layout import profile_in
 from coordctl.config_files.stored import SCHEMAS, read_entries
@@ -25,7 +25,7 @@ from coordinator_client import (
     errors,
 )
 from coordinator_common.configuration import review
-from coordinator_common.configuration.changes import loses_changes, show_difference
+from coordinator_common.configuration.changes import loses_changes
 from coordinator_common.configuration.documents import FORMATS
 from coordinator_common.configuration.keys import (
     DEFAULT_LABEL,
@@ -154,11 +154,15 @@ def list_documents(application: str | None) -> None:
     help="The cloud platform on which the program runs. Sections of documents that are restricted to this platform "
     "are then included.",
 )
+@secrets.show_secrets_option
 @shared_options
 def show(
     application: str, profile: tuple[str, ...], label: str, early: bool, platform: str
 ) -> None:
-    """Prints the merged settings that a program gets, and the document that each value comes from."""
+    """Prints the merged settings that a program gets, and the document that each value comes from.
+
+    The table masks secrets. The output in JSON has them, because programs read their settings from it.
+    """
     profile = split_profiles(profile)
     if not all(profile):
         raise click.BadParameter("a profile is empty", param_hint="--profile")
@@ -170,6 +174,7 @@ def show(
     try:
         merged = Merged(find_sources(((kv.key, kv.value) for kv in kvs), request))
         properties, settings = merged.properties, merged.settings(merged.value_for_json)
+        masked = merged.masked()
     except InvalidDocument as error:
         raise InvalidArgument(str(error)) from None
     known = {place.profile for kv in kvs if (place := place_of(kv.key)) is not None}
@@ -183,10 +188,11 @@ def show(
     if printer.as_json:
         printer.json({"settings": settings, "sources": origins})
     else:
-        printer.table(
-            ("property", "value", "from"),
-            ((name, text_of(value), origins[name]) for name, value in sorted(properties.items())),
+        rows = (
+            (name, secrets.either(text_of(value), masked[name]), origins[name])
+            for name, value in sorted(properties.items())
         )
+        printer.table(("property", "value", "from"), rows)
 
 
 @config.command(short_help="Lists programs that can't use their configuration, and why.")
@@ -376,6 +382,7 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
     "since the rollout began.",
 )
 @wait_option
+@secrets.show_secrets_option
 @shared_options
 def rollout(
     application: str,
@@ -446,7 +453,7 @@ def _refuse_to_undo(client: Client, document: KeyValue, revision: int, following
     place = place_of(document.key)
     assert place is not None
     if loses_changes(place.format, began, document.value, following.encode()):
-        for line in show_difference(document.name, document.value, following.encode()):
+        for line in secrets.difference(document.key, document.value, following.encode()):
             click.echo(visible(line), err=True)
         raise errors.RequestRefused(
             f"{output.key(document.key)} was changed at revision {document.mod_revision}, after its rollout began, "

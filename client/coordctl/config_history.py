@@ -6,7 +6,7 @@ from itertools import groupby, pairwise
 
 import click
 
-from coordctl import arguments, output
+from coordctl import arguments, output, secrets
 from coordctl.config import check_unchanged
 from coordctl.config_effect import (
     report_effect,
@@ -31,7 +31,7 @@ from coordinator_client import (
     Put,
     TxnResult,
 )
-from coordinator_common.configuration.changes import differences, show_difference
+from coordinator_common.configuration.changes import differences
 from coordinator_common.configuration.keys import prefix_of
 from coordinator_common.configuration.pushes import is_record, message_of
 from coordinator_common.configuration.rollbacks import (
@@ -105,6 +105,7 @@ def _event(version: KeyVersion) -> Event:
 
 @click.command(short_help="Prints the change history of an application's configuration.")
 @click.argument("application", type=arguments.text)
+@secrets.show_secrets_option
 @shared_options
 def history(application: str) -> None:
     """Prints the changes to an application's configuration, newest first, with their authors, times and messages."""
@@ -124,9 +125,22 @@ def history(application: str) -> None:
     )
     columns = ("revision", "time", "author", "change", "key", "message")
     changes = (
-        output.batch_json(batch) | {"message": message or None} for batch, message in batches
+        {
+            "revision": batch.revision,
+            "events": list(map(_event_json, batch.events)),
+            "message": message or None,
+        }
+        for batch, message in batches
     )
     options().printer.listing("changes", changes, columns, rows)
+
+
+def _event_json(event: Event) -> output.Json:
+    found = output.event_json(event)
+    if event.is_put:
+        del found["value" if "value" in found else "value_base64"]
+        found |= secrets.field("value", event.key, event.kv.value)
+    return found
 
 
 @click.command(short_help="Compares two revisions of an application's configuration.")
@@ -134,6 +148,7 @@ def history(application: str) -> None:
 @click.argument("before", type=arguments.number)
 @click.argument("after", type=arguments.number, default=0)
 @_document_option
+@secrets.show_secrets_option
 @shared_options
 def diff(application: str, before: int, after: int, document: bytes | None) -> None:
     """Prints how an application's configuration differs between the revisions BEFORE and AFTER.
@@ -150,14 +165,14 @@ def diff(application: str, before: int, after: int, document: bytes | None) -> N
     if printer.as_json:
         shown = [
             {"key": output.name_json(key)}
-            | ({} if old is None else output.field("before", old))
-            | ({} if new is None else output.field("after", new))
+            | ({} if old is None else secrets.field("before", key, old))
+            | ({} if new is None else secrets.field("after", key, new))
             for key, (old, new) in found.items()
         ]
         printer.json({"differences": shown})
         return
     for key, (old, new) in found.items():
-        for line in show_difference(output.key(key), old, new):
+        for line in secrets.difference(key, old, new):
             printer.line(line)
 
 

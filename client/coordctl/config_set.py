@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from coordctl import arguments, output
+from coordctl import arguments, output, secrets
 from coordctl.config import check_unchanged, label_option, profile_option
 from coordctl.config_effect import (
     report_effect,
@@ -29,9 +29,11 @@ from coordinator_common.configuration.editing.profiles import (
 )
 from coordinator_common.configuration.keys import SHARED, Place, place_of, prefix_of
 from coordinator_common.configuration.names import is_well_formed
+from coordinator_common.configuration.sealed import is_sealed
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import DEPTH_MAX, Written
 from coordinator_common.files.json_text import read_json
+from coordinator_common.masking import MASK
 from coordinator_common.printing import visible
 
 
@@ -54,6 +56,7 @@ from coordinator_common.printing import visible
     help="""Read each VALUE as JSON, to choose its type or to give a list: 'zip="12345"', 'hosts=["a", "b"]'.""",
 )
 @wait_option
+@secrets.show_secrets_option
 @shared_options
 def set_properties(
     application: str,
@@ -99,11 +102,11 @@ def _is_of(key: bytes, place: Place) -> bool:
 
 def _edits(assignments: Sequence[str], unset: Sequence[str], as_json: bool) -> list[Edit]:
     edits = []
-    for assignment in assignments:
+    for number, assignment in enumerate(assignments, 1):
         name, equals, text = assignment.partition("=")
         if not equals:
             raise click.UsageError(
-                f"{assignment!r} is not of the form NAME=VALUE; --unset NAME removes a property"
+                f"assignment {number} is not of the form NAME=VALUE; --unset NAME removes a property"
             )
         edits.append(Edit(name, _json_value(name, text) if as_json else text))
     # Positions in a list mean the elements as they are now, so remove the last ones first.
@@ -244,20 +247,31 @@ def _text(value: Any) -> str:
     return value.text if isinstance(value, Written) else json.dumps(value, ensure_ascii=False)
 
 
-def _print(changes: Sequence[Change], revision: int | None) -> None:
-    def shown(value: tuple[Any, ...]) -> str:
-        return _text(value[0]) if value else "(not set)"
+def _masked(change: Change, value: Any) -> str | None:
+    """Returns what is printed in place of a value that has secrets; None if it has none."""
+    text = value if isinstance(value, str) else _text(value)
+    # What replaces a sealed value, or is replaced by one, is a secret under any name.
+    if not is_sealed(value) and any(map(is_sealed, (*change.old, *change.inherited, *change.new))):
+        masked = secrets.either(text, MASK)
+    else:
+        masked = secrets.shown(change.name, text)
+    return None if masked == text else masked
 
+
+def _print(changes: Sequence[Change], revision: int | None) -> None:
     documents, lines = [], []
     for each in changes:
-        values = {"old": each.old, "inherited": each.inherited, "new": each.new}
-        documents.append(
-            {"name": each.name, "key": each.place.key}
-            | {name: _plain(value[0]) for name, value in values.items() if value}
-        )
-        old = f"{shown(each.inherited)} (inherited)" if each.inherited else shown(each.old)
+        document, shown = {"name": each.name, "key": each.place.key}, {}
+        for name, value in {"old": each.old, "inherited": each.inherited, "new": each.new}.items():
+            masked = _masked(each, value[0]) if value else None
+            shown[name] = masked or (_text(value[0]) if value else "(not set)")
+            if value:
+                document |= {f"{name}_masked": masked} if masked else {name: _plain(value[0])}
+        old = f"{shown['inherited']} (inherited)" if each.inherited else shown["old"]
+        unseen = old == shown["new"] and _text([*each.old]) != _text([*each.new])
+        documents.append(document | ({"changed": True} if unseen else {}))
         lines.append(
-            f"{output.key(each.place.key.encode())}  {each.name}: {old} -> {shown(each.new)}"
+            f"{output.key(each.place.key.encode())}  {each.name}: {old} -> {shown['new']}{' (changed)' * unseen}"
         )
     last = "nothing changed" if revision is None else f"revision {revision}"
     options().printer.result({"changes": documents, "revision": revision}, *lines, last)

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO
 import click
 import msgspec
 
-from coordctl import arguments
+from coordctl import arguments, secrets
 from coordctl.edits import report_session
 from coordctl.keys import fail_not_found
 from coordctl.options import options, print_error, shared_options
@@ -63,6 +63,7 @@ from coordinator_common.flags.switch import (
     who_gets,
 )
 from coordinator_common.flags.table import FlagTable
+from coordinator_common.masking import MASK
 from coordinator_common.printing import json_text
 
 PART_FLAGS = 50
@@ -228,6 +229,7 @@ def describe(found: Flag, evaluated_s: float | None) -> dict[str, Any]:
 
 @flag.command("show")
 @click.argument("name", type=arguments.text)
+@secrets.show_secrets_option
 @shared_options
 def show(name: str) -> None:
     """Prints the definition of flag NAME."""
@@ -235,7 +237,7 @@ def show(name: str) -> None:
     if options().printer.as_json:
         options().printer.json(document)
     else:
-        print(json_text(document), end="")
+        print(secrets.shown("", json_text(document)), end="")
 
 
 @flag.command("put", short_help="Creates a flag, or replaces its definition.")
@@ -274,6 +276,10 @@ def put(name: str, definition: str | None) -> None:
                 document = read_json(decode(content))
             except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
+            if MASK in decode(content):
+                raise InvalidArgument(
+                    "the definition has a mask in place of a secret: get it with `coordctl flag show --show-secrets`"
+                )
             result, kept, gets, session = replace_flag(client, name, document, keep_session=True)
             report_session(result.key, session)
             stopped = kept.stopped or why_stopped(client, name, kept.value, result.revision)
@@ -393,6 +399,7 @@ def enable(name: str) -> None:
     metavar="NAME=VALUE",
     help="An attribute of the user. VALUE is parsed as JSON, such as 17 or true, or else taken as text.",
 )
+@secrets.show_secrets_option
 @shared_options
 def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
     """Shows which value of flag NAME a user gets, and why. USER is the user's id."""
@@ -407,7 +414,7 @@ def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
     elif result.variant is None:
         printer.line(f"the default in the program  {result.reason}")
     else:
-        shown = json.dumps(result.value, ensure_ascii=False)
+        shown = secrets.shown("", json.dumps(result.value, ensure_ascii=False))
         printer.line(f"{result.variant}  {shown}  {result.reason}")
 
 

@@ -2,12 +2,12 @@
 
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import BinaryIO
 
 import click
 
-from coordctl import arguments, completion, lock_guard, output, wide_prefixes
+from coordctl import arguments, completion, lock_guard, output, secrets, wide_prefixes
 from coordctl.document_checks import require_storable
 from coordctl.edits import commit_with_warnings, put_keeping_session
 from coordctl.effects import note_transaction
@@ -53,6 +53,8 @@ Later requests fetch more keys, up to PAGE_KEYS_MAX, as long as the values of a 
 """
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
+MASKED_BYTES_MAX = 4096
+"""How much of a value is masked for a cell, which shows only its beginning."""
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
 
 _revision = click.option(
@@ -60,7 +62,21 @@ _revision = click.option(
 )
 
 
-def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
+def plain_cell(kv: KeyValue) -> str:
+    return output.cell(kv.value)
+
+
+def masked_cell(kv: KeyValue) -> str:
+    return output.cell(secrets.shown_bytes(kv.key, kv.value[:MASKED_BYTES_MAX]), len(kv.value))
+
+
+def masked_text(kv: KeyValue) -> str:
+    return output.text(secrets.shown_bytes(kv.key, kv.value))
+
+
+def show_kvs(
+    kvs: Iterable[KeyValue], keys_only: bool = False, cell: Callable[[KeyValue], str] = masked_cell
+) -> None:
     """Prints keys as a table."""
     columns = [column for column in KV_COLUMNS if not (keys_only and column == "value")]
     options().printer.table(
@@ -68,7 +84,7 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
         (
             (
                 output.key(kv.key),
-                *([] if keys_only else [output.cell(kv.value)]),
+                *([] if keys_only else [cell(kv)]),
                 kv.mod_revision,
                 kv.version,
                 kv.session or None,
@@ -146,7 +162,7 @@ def put(
 def show_delete(result: DeleteResult) -> None:
     options().printer.line(f"deleted {result.deleted}  revision {result.revision}")
     if result.prevs:
-        show_kvs(result.prevs)
+        show_kvs(result.prevs, cell=plain_cell)
 
 
 def show_put(result: PutResult) -> None:
@@ -169,6 +185,7 @@ def show_put(result: PutResult) -> None:
 )
 @click.option("--keys-only", is_flag=True, help="Print only keys, without their values.")
 @click.option("--no-newline", is_flag=True, help="Print no newline after the value.")
+@secrets.show_secrets_option
 @shared_options
 def get(
     key: bytes,
@@ -555,6 +572,7 @@ def show_undo(
     "revision.",
 )
 @click.option("--author", is_flag=True, help="Also print who made each change, and when.")
+@secrets.show_secrets_option
 @shared_options
 def watch(
     key: bytes,
@@ -589,11 +607,11 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
         printer.json(output.batch_json(batch))
         return
     for kv in batch.kvs:
-        printer.line(f"{batch.revision}  is      {output.key(kv.key)}  {output.text(kv.value)}")
+        printer.line(f"{batch.revision}  is      {output.key(kv.key)}  {masked_text(kv)}")
     for event in batch.events:
-        before = f"  was {output.text(event.prev.value)}" if event.prev else ""
+        before = f"  was {masked_text(event.prev)}" if event.prev else ""
         if event.is_put:
-            shown = f"put     {output.key(event.key)}  {output.text(event.kv.value)}"
+            shown = f"put     {output.key(event.key)}  {masked_text(event.kv)}"
         else:
             shown = f"delete  {output.key(event.key)}  {event.cause.value}"
         style = "" if event.is_put else "red"
@@ -606,6 +624,7 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
 @click.option("--limit", type=arguments.number, default=0, help="Print at most this many changes.")
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
+@secrets.show_secrets_option
 @shared_options
 def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
     """Prints who changed a key, when, and to what, newest first. Exits with 3 if the key has no history.
@@ -630,13 +649,14 @@ def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
 def history_row(version: KeyVersion) -> tuple[object, ...]:
     kv = version.kv
     change = f"delete ({version.cause.value})" if version.deleted else "put"
-    value = "" if version.deleted else output.cell(kv.value)
+    value = "" if version.deleted else masked_cell(kv)
     return kv.mod_revision, output.time(version.time), version.author, change, value
 
 
 @click.command()
 @click.argument("file", type=click.File("rb"), default="-")
 @wide_prefixes.yes_option
+@secrets.show_secrets_option
 @shared_options
 def txn(file: BinaryIO, yes: bool) -> None:
     """Runs a transaction.

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import click
 
-from coordctl import arguments
+from coordctl import arguments, secrets
 from coordctl.http_api import HttpApi
 from coordctl.options import options, print_error, shared_options, warn
 from coordctl.output import Json, Row
@@ -20,6 +20,7 @@ COLUMNS = ("name", "kind", "role", "session", "user", "written", "value")
 
 @click.command(short_help="Shows who holds locks or leads elections, and who waits.")
 @click.argument("text", type=arguments.text, default="")
+@secrets.show_secrets_option
 @shared_options
 def locks(text: str) -> None:
     """Lists locks, semaphores and elections, each with its holders and then its waiters in their order.
@@ -67,4 +68,5 @@ def _rows(lock: Json) -> Iterator[Row]:
         else:
             role = "leads" if lock["kind"] == "election" else "reads" if each["shared"] else "holds"
         written = each.get("author"), each.get("time")
-        yield lock["name"], kind, role, each["session"], *written, each["value"]
+        value = each["value"] and secrets.shown("", each["value"])
+        yield lock["name"], kind, role, each["session"], *written, value

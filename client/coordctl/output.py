@@ -51,7 +51,7 @@ class Printer:
 
     def __init__(self, as_json: bool) -> None:
         self.as_json = as_json
-        self._terminal = sys.stdout.isatty()
+        self.on_terminal = sys.stdout.isatty()
 
     @cached_property
     def _console(self) -> Console:
@@ -80,7 +80,7 @@ class Printer:
     def line(self, text: str, style: str = "") -> None:
         """Prints and flushes one line; line breaks in the text are escaped."""
         text = visible(text)
-        if style and self._terminal:
+        if style and self.on_terminal:
             self._console.print(Text(text, style=style), soft_wrap=True)
             sys.stdout.flush()
         else:
@@ -167,13 +167,15 @@ def name_json(name: bytes) -> str:
     return spell_key(name) if "$'" in plain else plain
 
 
-def cell(value: bytes) -> str:
-    """Returns a value for a table: like `text`, but a long value is cut, and its size is added."""
+def cell(value: bytes, size_bytes: int = 0) -> str:
+    """Returns a value for a table: like `text`, but a long value is cut, and its size, or `size_bytes`, is added."""
     # Decode only as many bytes as the cell can show. A character takes at most four bytes.
     shown = text(value[: CELL_LENGTH_MAX * 4 + 4])
     if len(shown) <= CELL_LENGTH_MAX:
         return shown
-    return f"{_ESCAPE_BEGUN.sub('', shown[:CELL_LENGTH_MAX])}… ({size_text(len(value))})"
+    return (
+        f"{_ESCAPE_BEGUN.sub('', shown[:CELL_LENGTH_MAX])}… ({size_text(size_bytes or len(value))})"
+    )
 
 
 def field(name: str, value: bytes) -> Json:

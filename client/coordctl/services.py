@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from coordctl import arguments, completion, output
+from coordctl import arguments, completion, output, secrets
 from coordctl.calls import ask
 from coordctl.keys import fail_not_found
 from coordctl.options import (
@@ -346,6 +346,7 @@ def show_registered(instance: Instance) -> None:
 @click.option(
     "--count", type=click.IntRange(min=1), help="With --watch, exit after this many changes."
 )
+@secrets.show_secrets_option
 @shared_options
 def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
@@ -518,14 +519,13 @@ def instance_row(instance: Instance, names: Mapping[str, str]) -> tuple[object, 
     checks = sorted(
         (names.get(name, name), check.status) for name, check in instance.checks.items()
     )
-    metadata = " ".join(f"{name}={value}" for name, value in sorted(instance.metadata.items()))
     return (
         instance.id,
         instance.endpoint,
         state_word(instance),
         instance.zone,
         instance.version,
-        metadata,
+        secrets.shown_metadata(instance.metadata),
         " ".join(f"{name}={status}" for name, status in checks),
     )
 
@@ -536,10 +536,10 @@ def reasons_of(instance: Instance, names: Mapping[str, str]) -> Iterator[str]:
     # The state's note repeats that of a check if this check decides the state.
     repeated = {note_of_check(name, check.note) for name, check in checks}
     if state.status != "passing" and state.note and state.note not in repeated:
-        yield f"{instance.id}: {state.status}: {state.note}"
+        yield f"{instance.id}: {state.status}: {secrets.shown('', state.note)}"
     for name, check in checks:
         if check.status != "passing" and check.note:
-            yield f"{instance.id}: check {names.get(name, name)} is {check.status}: {check.note}"
+            yield f"{instance.id}: check {names.get(name, name)} is {check.status}: {secrets.shown('', check.note)}"
 
 
 def state_word(instance: Instance) -> str:

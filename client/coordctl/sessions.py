@@ -5,7 +5,7 @@ from functools import partial
 
 import click
 
-from coordctl import arguments, output
+from coordctl import arguments, output, secrets
 from coordctl.options import (
     EXIT_FAILED,
     LOCAL_HELP,
@@ -85,6 +85,7 @@ def show_opened(opened: Session) -> None:
 
 @session.command("list")
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
+@secrets.show_secrets_option
 @shared_options
 def list_sessions(local: bool) -> None:
     """Lists the open sessions. If authentication is on, users without the role root see only their own."""
@@ -103,9 +104,8 @@ def list_sessions(local: bool) -> None:
 def session_row(record: SessionRecord, names: ServiceNames) -> tuple[object, ...]:
     grace = None if record.disconnect_grace_s is None else f"{record.disconnect_grace_s:g} s"
     shown = {k: names[value] if k == "service" else value for k, value in record.metadata.items()}
-    metadata = " ".join(f"{name}={value}" for name, value in sorted(shown.items()))
     ttl = "none" if record.ttl_s == WITHOUT_TTL_S else f"{record.ttl_s:g} s"
-    return record.id, ttl, grace, record.key_count, metadata
+    return record.id, ttl, grace, record.key_count, secrets.shown_metadata(shown)
 
 
 @session.command("close")

@@ -2,7 +2,7 @@
 
 import click
 
-from coordctl import arguments, output
+from coordctl import arguments, output, secrets
 from coordctl.options import EXIT_FAILED, connection_suffix, options, print_error, shared_options
 from coordctl.wide_prefixes import confirm_cut, yes_option
 from coordinator_client import Webhook, WebhookDelivery
@@ -40,6 +40,7 @@ def webhook() -> None:
     help="The first revision to deliver.  [default: the cluster's next revision]",
 )
 @yes_option
+@secrets.show_secrets_option
 @shared_options
 def add(
     url: str,
@@ -63,11 +64,14 @@ def add(
             created = client.create_webhook(
                 url, prefix=prefix, key=exact, service=service, start_revision=start or 0
             )
-    document = {**webhook_json(created), "secret": created.secret}
+    document = (
+        {**webhook_json(created), "secret": created.secret} if options().printer.as_json else {}
+    )
     options().printer.result(document, f"added webhook {created.id}", f"secret {created.secret}")
 
 
 @webhook.command("list")
+@secrets.show_secrets_option
 @shared_options
 def list_webhooks() -> None:
     """Lists webhooks, each with its state and its last delivery."""
@@ -80,6 +84,7 @@ def list_webhooks() -> None:
 
 @webhook.command("show")
 @with_id
+@secrets.show_secrets_option
 @shared_options
 def show(id: str) -> None:
     """Shows a webhook with its last deliveries, newest first."""
@@ -90,7 +95,7 @@ def show(id: str) -> None:
         printer.json(webhook_json(found))
         return
     facts = {
-        "url": found.url,
+        "url": secrets.shown_url(found.url),
         "keys": selection(found),
         "owner": found.owner,
         "state": found.state,
@@ -113,6 +118,7 @@ def show(id: str) -> None:
 
 @webhook.command("pause")
 @with_id
+@secrets.show_secrets_option
 @shared_options
 def pause(id: str) -> None:
     """Pauses a webhook's deliveries.
@@ -124,6 +130,7 @@ def pause(id: str) -> None:
 
 @webhook.command("resume")
 @with_id
+@secrets.show_secrets_option
 @shared_options
 def resume(id: str) -> None:
     """Resumes a webhook's deliveries where they stopped. A failing webhook retries at once."""
@@ -133,6 +140,7 @@ def resume(id: str) -> None:
 @webhook.command("move")
 @with_id
 @with_url
+@secrets.show_secrets_option
 @shared_options
 def move(id: str, url: str) -> None:
     """Changes a webhook's URL.
@@ -178,7 +186,8 @@ def change(id: str, done: str, *, paused: bool | None = None, url: str | None = 
     with options().connect() as client:
         changed = client.change_webhook(id, paused=paused, url=url)
     still = "; it is still paused" if url and changed.state == "paused" else ""
-    options().printer.result(webhook_json(changed), f"{done} webhook {id}{still}")
+    document = webhook_json(changed) if options().printer.as_json else {}
+    options().printer.result(document, f"{done} webhook {id}{still}")
 
 
 def selection(found: Webhook) -> str:
@@ -206,7 +215,14 @@ def result(sent: WebhookDelivery) -> str:
 def webhook_row(found: Webhook) -> tuple[object, ...]:
     last = found.deliveries[0] if found.deliveries else None
     return (
-        *(found.id, found.url, selection(found), found.owner, found.state, found.behind),
+        *(
+            found.id,
+            secrets.shown_url(found.url),
+            selection(found),
+            found.owner,
+            found.state,
+            found.behind,
+        ),
         last and output.time(last.time),
         found.error or (last and result(last)),
     )
@@ -225,9 +241,10 @@ def delivery_json(sent: WebhookDelivery) -> output.Json:
 
 
 def webhook_json(found: Webhook) -> output.Json:
+    url = secrets.shown_url(found.url)
     return {
         "id": found.id,
-        "url": found.url,
+        "url" if url == found.url else "url_masked": url,
         **({} if found.prefix is None else output.field("prefix", found.prefix)),
         **({} if found.key is None else output.field("key", found.key)),
         **({} if found.service is None else {"service": found.service}),

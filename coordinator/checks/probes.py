@@ -5,6 +5,7 @@ take the whole timeout. That search supports no regular expressions, because one
 """
 
 import asyncio
+import re
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,6 +20,7 @@ from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.checks.http_probe import BadAnswer, HttpProbe
 from coordinator.net.outbound.resolver import Address, Outside, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
+from coordinator_common.masking import mask_url
 from coordinator_common.services.check_definitions import (
     LOOPBACK_HOSTS,
     Check,
@@ -133,6 +135,8 @@ class Prober:
 def one_line(text: str) -> str:
     """Reduces a message from a checked server or a library to one printable line of limited length."""
     line = " ".join(text.split())[:NOTE_SIZE_MAX]
+    # Some errors of aiohttp quote the request's URL.
+    line = re.sub(r"https?://\S+", lambda url: mask_url(url[0]), line)[:NOTE_SIZE_MAX]
     return "".join(letter if letter.isprintable() else "?" for letter in line)
 
 

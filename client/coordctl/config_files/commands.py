@@ -13,7 +13,7 @@ from typing import NoReturn
 
 import click
 
-from coordctl import arguments, output
+from coordctl import arguments, output, secrets
 from coordctl.config import label_option
 from coordctl.config_effect import (
     report_effect,
@@ -47,7 +47,7 @@ from coordctl.options import (
 from coordctl.readable import report_partial
 from coordinator_client import Client, Delete, Key, LimitExceeded, Put
 from coordinator_common.configuration import review
-from coordinator_common.configuration.changes import show_difference
+from coordinator_common.configuration.changes import changed_properties
 from coordinator_common.configuration.documents import FORMATS
 from coordinator_common.configuration.keys import (
     Place,
@@ -198,10 +198,16 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
     help=f"A text of up to {MESSAGE_CHARACTERS_MAX} characters for `config history`.  [default: the Git commit and its "
     "subject, if the documents in DIR are those of the commit]",
 )
+@click.option(
+    "--show-values",
+    is_flag=True,
+    help="Print the changed lines, with secrets masked, even if the output is no terminal.",
+)
 @label_option
 @_exclude
 @_dry_run
 @wait_option
+@secrets.show_secrets_option
 @shared_options
 def push(
     directory: Path,
@@ -211,6 +217,7 @@ def push(
     profiles: tuple[str, ...],
     overwrite: bool,
     message: str | None,
+    show_values: bool,
     label: str,
     exclude: tuple[str, ...],
     dry_run: bool,
@@ -218,9 +225,11 @@ def push(
 ) -> None:
     """Uploads the documents in DIR in one transaction. DIR has the layout of a Spring Cloud Config repository.
 
-    The command first prints how the files differ from the stored documents. Nothing changes if `config put` would
-    refuse a changed file, if a file's name can be read in two ways and neither the other files nor the stored documents
-    decide, or if somebody changes one of these documents at the same time.
+    The command first prints how the files differ from the stored documents. Without a terminal, as in CI, it prints
+    only the names of the changed properties, because a mask may miss a secret.
+
+    Nothing changes if `config put` would refuse a changed file, if a file's name can be read in two ways and neither
+    the other files nor the stored documents decide, or if somebody changes one of these documents at the same time.
 
     The cluster remembers what was pushed. If the push would undo a change that was made in another way since then, it
     shows that change and its author instead, and changes nothing.
@@ -262,7 +271,7 @@ def push(
             changes += pruned
         _review(client, changes, stored, dry_run)
         memory = Memory(client, stored)
-        _protect_other_changes(memory, stored, changes, overwrite)
+        _protect_other_changes(memory, stored, changes, overwrite, show_values)
         _check_recording(memory, changes, message)
         covered = places | {each.place for each in changes}
         for path, match in matches.items():
@@ -271,7 +280,7 @@ def push(
                     f"{path} is {match.place.key}; {other} stays as it is: delete it if it came from this file"
                 )
         for change in changes:
-            _show(change.key, change.before, change.after)
+            _show(change.key, change.before, change.after, show_values)
 
         def is_dropped(place: Place) -> bool:
             return (
@@ -393,7 +402,7 @@ def _by_application(entries: Mapping[bytes, bytes | None]) -> dict[str, dict[byt
 
 
 def _protect_other_changes(
-    memory: Memory, stored: Stored, changes: Collection[Change], overwrite: bool
+    memory: Memory, stored: Stored, changes: Collection[Change], overwrite: bool, show_values: bool
 ) -> None:
     """Ends the command if it would undo what was changed in another way. With `overwrite`, only warns of that."""
     faults, assumed = [], []
@@ -406,7 +415,7 @@ def _protect_other_changes(
         if overwrite:
             warn(f"{what}; --overwrite undoes that")
             continue
-        _show(change.key, other.pushed, change.before)
+        _show(change.key, other.pushed, change.before, show_values)
         if change.before is None:
             faults.append(f"{what}, and {change.path} would bring it back")
         elif change.after is None:
@@ -426,7 +435,7 @@ def _protect_other_changes(
         if overwrite:
             warn(f"{what}; --overwrite lets {paths} hide that")
             continue
-        _show(place.key.encode(), other.pushed, now)
+        _show(place.key.encode(), other.pushed, now, show_values)
         faults.append(
             f"{what}, and {paths} would hide that change: to keep it, leave these settings out there or give them "
             "the same values; to undo it, push with --overwrite"
@@ -469,11 +478,17 @@ def _describe(other: OtherChange, now: bytes | None) -> str:
     return f"{text}, by {review.some(authors)}{when} (revision {last.kv.mod_revision})"
 
 
-def _show(key: bytes, before: bytes | None, after: bytes | None) -> None:
-    """Prints a difference, unless the output is JSON."""
+def _show(key: bytes, before: bytes | None, after: bytes | None, show_values: bool) -> None:
+    """Prints a difference, unless the output is JSON. Without a terminal, it has values only on request."""
     printer = options().printer
-    for line in () if printer.as_json else show_difference(output.key(key), before, after):
-        printer.line(line)
+    if printer.as_json:
+        return
+    if show_values or secrets.revealed() or printer.on_terminal:
+        for line in secrets.difference(key, before, after):
+            printer.line(line)
+    else:
+        names = ", ".join(changed_properties(key, before, after))
+        printer.line(f"{output.key(key)}: {names or 'only comments or the layout'}")
 
 
 def _check_recording(memory: Memory, changes: Iterable[Change], message: str | None) -> None:

@@ -1,7 +1,8 @@
 """Compares two states of an application's configuration keys."""
 
 import difflib
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Callable, Iterator, Mapping
 
 from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration.documents import read_properties
@@ -54,11 +55,30 @@ def changed_properties(key: bytes, before: bytes | None, after: bytes | None) ->
     return sorted({str(each[1]) for each in old | new if old.get(each) != new.get(each)})
 
 
-def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iterator[str]:
-    """Yields the lines of a unified diff of one document."""
-    return difflib.unified_diff(
-        _lines(before), _lines(after), f"a{key}", f"b{key}", lineterm="", n=3
-    )
+def show_difference(
+    key: str, before: bytes | None, after: bytes | None, mask: Callable[[str], str]
+) -> Iterator[tuple[str, str]]:
+    """Yields the lines of a unified diff of one document, each as it is and masked.
+
+    `mask` gets whole documents, because a line alone doesn't tell whether it belongs to a secret.
+    """
+    old, new = _lines(before), _lines(after)
+    masked_old, masked_new = (mask("\n".join(lines)).split("\n") for lines in (old, new))
+    lines = difflib.unified_diff(old, new, f"a{key}", f"b{key}", lineterm="", n=3)
+    at_old = at_new = -1
+    for line in lines:
+        sign, versions = line[0], []
+        if sign == "@":
+            at_old, at_new = (int(start) - 1 for start in re.findall(r"[-+](\d+)", line))
+        elif max(at_old, at_new) >= 0:
+            if sign != "+":
+                versions.append(sign + masked_old[at_old])
+                at_old += 1
+            if sign != "-":
+                versions.append(sign + masked_new[at_new])
+                at_new += 1
+        # An unchanged line may be a secret in only one of the versions.
+        yield line, next((each for each in versions if each != line), line)
 
 
 def loses_changes(format: str, began: bytes | None, now: bytes, following: bytes) -> bool:

@@ -11,6 +11,7 @@ from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration.names import canonical, is_variable
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import Leaf, Properties
+from coordinator_common.masking import mask
 from coordinator_common.pickling import PicklableError
 
 LENGTH_MAX = 1024 * 1024
@@ -19,6 +20,10 @@ DEPTH_MAX = 20
 MISSING_MAX = 5
 """How many unresolved placeholders are remembered for one text."""
 
+_USUAL_NAME = re.compile(
+    r"[A-Z]{2,}(?:_[A-Z0-9]+)+|[a-z]{2,}(?:[.-][a-z]{2,})+|TOKEN|PASSWORD|SECRET"
+)
+"""A name that a generated password hardly contains by chance."""
 _BRACES = re.compile(r"\$\{|\{|\}")
 
 
@@ -53,7 +58,7 @@ def _float_text(value: float) -> str:
 
 
 class Missing(NamedTuple):
-    """The first few placeholders of a text that have no value."""
+    """The first few placeholders of a text that have no value. One that may be a part of a secret is named `…`."""
 
     placeholders: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
@@ -105,6 +110,8 @@ class Resolver:
         self._owner = ""
         self._current: Leaf = None
         """The innermost value whose placeholders are being replaced."""
+        self._current_name = ""
+        self._has_secret: dict[tuple[str, str], bool] = {}
         self._exact = properties if exact is None else exact
         self._properties = properties
         self._outside = outside
@@ -117,6 +124,7 @@ class Resolver:
         Raises InvalidDocument.
         """
         self.missing, self._owner, self._current = Missing(), owner, text
+        self._current_name = owner
         return self._fill(text, ())
 
     def _fill(self, text: str, names: tuple[str, ...]) -> str:
@@ -159,9 +167,21 @@ class Resolver:
             self.missing = Missing(self.missing.placeholders, before.variables)
             return self._fill(default, (*names, name))
         placeholder = "${" + content + "}"
-        missing = Missing((placeholder,), (name,) if is_variable(name) else ())
+        quoted = self._may_quote(name, placeholder)
+        variables = (name if quoted else "…",) if is_variable(name) else ()
+        missing = Missing((placeholder if quoted else "${…}",), variables)
         self.missing = self.missing.with_those_of(missing)
         return placeholder
+
+    def _may_quote(self, name: str, placeholder: str) -> bool:
+        """Returns whether messages may name a placeholder. In a secret, it may be just some of its characters."""
+        if self._current == placeholder or _USUAL_NAME.fullmatch(name):
+            return True
+        text = text_of(self._current)
+        if (key := (self._current_name, text)) not in self._has_secret:
+            spend(len(text))
+            self._has_secret[key] = mask(self._current_name, text) != text
+        return not self._has_secret[key]
 
     @cached_property
     def _spellings(self) -> dict[str, str]:
@@ -189,9 +209,10 @@ class Resolver:
             if name in names and not earlier:
                 raise Circle((*names, name))
             before, self.missing = self.missing, Missing()
-            outer, self._current = self._current, value
+            outer = self._current, self._current_name
+            self._current, self._current_name = value, name
             text = self._fill(text_of(value), (*names, name))
-            self._current = outer
+            self._current, self._current_name = outer
             self._known[key], self.missing = (text, self.missing), before
         text, missing = self._known[key]
         if missing.placeholders:

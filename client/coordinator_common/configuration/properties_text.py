@@ -121,9 +121,9 @@ def _sections(text: str) -> list[Section]:
                     sections[-1].divides = divides
             sections[-1].elements.append(element)
             line += source.count("\n")
-    except javaproperties.InvalidUEscapeError as error:
+    except javaproperties.InvalidUEscapeError:
         raise InvalidDocument(
-            f"{error.escape} is no character: four digits must follow \\u", line
+            "four digits must follow \\u: write \\\\ for a plain backslash", line
         ) from None
     if not filled and len(sections) > 1:
         last = sections.pop()

@@ -148,7 +148,7 @@ class _Reader:
                 raise _fault(event, f"an alias has no anchor: {_USE_QUOTES}")
             known = self._anchors[event.anchor]
             if known is None:
-                raise _fault(event, f"the value of &{event.anchor} contains itself")
+                raise _fault(event, "the value of an anchor contains itself")
             return known
         if event.anchor is not None:
             self._anchors[event.anchor] = None
@@ -282,7 +282,7 @@ class _JsonReader(_Reader):
                     "a leading 0 makes a number octal: put the value in quotes, or remove the 0",
                 )
         if isinstance(value, float) and not math.isfinite(value):
-            raise _fault(event, f"{text} is no value in JSON: put it in quotes")
+            raise _fault(event, "the number is no value in JSON: put it in quotes")
         if isinstance(value, float) and text.endswith("0") and not value.is_integer():
             self._shortened[id(value)] = value, event
         return value

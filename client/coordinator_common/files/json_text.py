@@ -48,7 +48,9 @@ def read_json(
         (word,) = error.args
         start = next((each.start() for each in _WORDS.finditer(text) if each[0] == word), 0)
         line = text.count("\n", 0, start) + 1
-        raise InvalidDocument(f"{word[:40]} is no value in JSON", line) from None
+        # A password such as 12e45678 is a number too.
+        what = word if word.lstrip("-").isalpha() else "so large a number"
+        raise InvalidDocument(f"{what} is no value in JSON", line) from None
     except InvalidDocument:
         raise
     except ValueError:

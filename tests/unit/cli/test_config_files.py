@@ -309,7 +309,7 @@ def test_a_repository_is_pushed_in_one_revision(client, tmp_path):
     files = {f"app{number}.yml": "a: 1" for number in range(150)}
     others = {".git/x.json": "{", "README.md": "", "docker-compose.yml": "", "ci/x.yml": "["}
     fill(tmp_path, files | others | {"orders-prod.YML": "name: Zoë\r\n".encode("utf-16")})
-    done = run("push", tmp_path, "--exclude", "ci/", "--dry-run")
+    done = run("push", tmp_path, "--exclude", "ci/", "--dry-run", "--show-values")
     assert "+name: Zoë" in done.stdout and not stored(client)
     assert done.stderr == "coordctl: warning: docker-compose.yml is skipped: it is no document\n"
     result = json.loads(run("push", tmp_path, "--exclude", "ci", "-o", "json").stdout)

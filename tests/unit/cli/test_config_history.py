@@ -148,7 +148,7 @@ def test_the_end_of_a_rollout_shows_a_later_change_that_it_would_undo(live: Live
         live.run("config", "rollout", "till", file, "--percent", 10)
         live.client.put(key, "workers: 4\npassword: new\n")
         said = live.run(*finish, code=1).stderr
-        assert "-password: new" in said and "--overwrite" in said
+        assert "-password: ••••••••\n+" in said and "--overwrite" in said
         assert live.client.get(key).text == "workers: 4\npassword: new\n"
         file.write_text("workers: 8\npassword: new\n")
         live.run(*finish, decision)

@@ -53,7 +53,7 @@ def test_a_change_stays_until_it_is_pulled_or_overwritten(client, tmp_path, way)
     changed = stored(client)
     assert [each["message"] for each in history()[:2]] == [None, "from Git"]
     for options in ((), ("--dry-run",)):
-        refused = push(tmp_path, PUSHED + "more: 1\n", *options, code=2)
+        refused = push(tmp_path, PUSHED + "more: 1\n", *options, "--show-values", code=2)
         assert "-timeout: 5" in refused.stdout and "more" not in refused.stdout
         assert all(each in refused.stderr for each in (KEY, "config pull", "--overwrite"))
         assert "replaces edits that are not pushed" in refused.stderr

@@ -84,7 +84,10 @@ def test_all_fields_and_operations() -> None:
             '{"success": [{"range": {"key": "a", "limit": -9223372036854775809}}]}',
             "does not fit in 64 bits",
         ),
-        ('{"compares": [{"key": "a", "version": {">": 1e400}}]}', "line 1: 1e400 is no value"),
+        (
+            '{"compares": [{"key": "a", "version": {">": 1e400}}]}',
+            "line 1: so large a number is no value",
+        ),
         (
             '{"compares": [{"key": "a", "version": 99999999999999999999}]}',
             "does not fit in 64 bits",

@@ -36,7 +36,7 @@ def typed(text: str, old: Leaf) -> Any:
         if number := _number(text):
             return number
         if _OTHER_NUMBER.fullmatch(text):
-            raise CannotEdit(f"{text} is not a plain decimal number, such as 7 or 0.5")
+            raise CannotEdit("the value is not a plain decimal number, such as 7 or 0.5")
     elif isinstance(old, str) and (old in ("true", "false") or re.fullmatch(r"-?[0-9.]+", old)):
         return text
     if text.lower() in ("true", "false"):

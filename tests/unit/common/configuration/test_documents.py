@@ -43,7 +43,7 @@ def test_old_code_pages_are_refused() -> None:
         ("yaml", b"a: 1\nb: 2\na: 3", "line 3: the key a is there twice"),
         ("yaml", b"a:\n\tb: 1", "line 2: .*indent with spaces"),
         ("yaml", "a:\u00a0x\nb: 1".encode(), "no-break space"),
-        ("yaml", b"a: &x [*x]", "line 1: the value of &x contains itself"),
+        ("yaml", b"a: &x [*x]", "line 1: the value of an anchor contains itself"),
         ("yaml", b"a: 1\nb: *x", "line 2: .*anchor"),
         ("yaml", b"a: !!python/object:os.system x", "line 1: a tag is unknown"),
         ("yaml", b"- 1", "must be a mapping"),

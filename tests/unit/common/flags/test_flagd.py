@@ -96,7 +96,7 @@ def test_what_a_file_says_is_kept_or_listed():
         ('{"flags": {"a": {}, "a": {}}}', "the key a is there twice"),
         ('{"flags": {\n"a": {},\n}}', "line [23]"),
         ('{"flags": [{"key": "a"}, 7]}', r"flags\[1\] is not an object"),
-        ("flags:\n  a:\n    variants: {x: [.nan]}", "line 3: .nan is no value in JSON"),
+        ("flags:\n  a:\n    variants: {x: [.nan]}", "line 3: the number is no value in JSON"),
         ("flags:\n  a: {targeting: {in: [{var: zip}, [01067]]}}", "line 2: a leading 0"),
         (
             "flags:\n  a: {targeting: {sem_ver: [{var: v}, '>=', 1.10]}}",
