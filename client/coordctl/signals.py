@@ -38,6 +38,7 @@ def handling(numbers: Iterable[int], handle: Callable[[int], object]) -> Iterato
     Ignored signals stay ignored, so that child processes inherit that setting. Examples are SIGHUP under nohup, and
     SIGINT in background processes of a shell without job control.
     """
+    numbers = numbers if threading.current_thread() is threading.main_thread() else ()
     handled = [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
     before = {number: signal.signal(number, lambda got, _: handle(got)) for number in handled}
     try:

@@ -20,7 +20,7 @@ from coordinator.api.audit import AuditSearch
 from coordinator.api.convert import Converter
 from coordinator.api.sign_on import SignOnMethods
 from coordinator.audit.log import AuditLog
-from coordinator.errors import invalid
+from coordinator.errors import invalid, too_large
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.serving.failures import error_of
 from coordinator.state.accounts import SECRET_BYTES
@@ -39,12 +39,14 @@ from coordinator.state.commands import (
     RevokeAccess,
     RevokePermission,
     RevokeRole,
+    SetPermissions,
 )
-from coordinator.state.model import Access, ApiToken, Permission
+from coordinator.state.model import REPLACEMENTS_VERSION, Access, ApiToken, Permission
 from coordinator.state.results import Code, Failure
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
 
+FIRST_PERMISSIONS_MAX = 100
 PAGE_NAMES = 1000
 """The maximum number of users, roles or tokens in one reply."""
 
@@ -193,9 +195,15 @@ class AuthService:
         return await self._change(call, RevokeRole(request.user, request.role))
 
     async def add_role(self, call: Call, request: pb.AddRoleRequest) -> pb.AuthResponse:
-        """Adds a role without permissions."""
+        """Adds a role, with its first permissions."""
         check_name(self._node, request.name)
-        return await self._change(call, AddRole(request.name))
+        if not request.permissions or self._node.state.version < REPLACEMENTS_VERSION:
+            return await self._change(call, AddRole(request.name))
+        self._node.require_root()
+        if (count := len(request.permissions)) > FIRST_PERMISSIONS_MAX:
+            raise too_large("the number of permissions", count, FIRST_PERMISSIONS_MAX)
+        first = tuple(self._permission("permissions", each) for each in request.permissions)
+        return await self._change(call, SetPermissions(request.name, first, new=True))
 
     async def delete_role(self, call: Call, request: pb.DeleteRoleRequest) -> pb.AuthResponse:
         """Deletes a role."""

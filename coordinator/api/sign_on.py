@@ -15,7 +15,7 @@ from coordinator.state.commands import SetSignOn
 from coordinator.state.description import NEEDS_SIGN_ON
 from coordinator.state.model import SIGN_ON_VERSION
 from coordinator.state.sign_on.config import Configured, People
-from coordinator.state.sign_on.rules import configured
+from coordinator.state.sign_on.rules import configured, takes_root
 from coordinator_client.pb import auth_pb2 as pb
 
 
@@ -54,6 +54,12 @@ class SignOnMethods:
         old = await self._read(call)
         self._logins.check_size(request.client_secret)
         config = await asyncio.to_thread(config_in, request.section)
+        if takes_root(self._node.state.accounts, self._node.user, config):
+            raise invalid(
+                "sign_on",
+                "this would take the role root from you: keep it for your group or job, or log in as another user who "
+                "has it",
+            )
         secret = _secret_for(config.people, request.client_secret, old)
         changed = (config, secret) != (old.config, old.client_secret)
         if changed and self._node.state.version < SIGN_ON_VERSION:

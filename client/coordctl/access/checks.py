@@ -32,6 +32,9 @@ def faults(
                 role in now.roles or role not in now.users.get(name, ())
             ):
                 yield f"user {name}: the role {role} is missing: add it under `roles`"
+    for role in sorted(then.roles_of_sign_on() - then.roles.keys() - {ROOT}):
+        if role in now.roles or role not in now.roles_of_sign_on():
+            yield f"sign_on: the role {role} is missing: add it under `roles`"
     for limited, limits in then.quotas.items():
         if limited.user and limited.user not in then.users and limits != now.quotas.get(limited):
             yield f"quota of {limited.user}: this user is missing: add it under `users`"

@@ -8,7 +8,7 @@ from typing import Any, BinaryIO
 import click
 
 from coordctl import arguments, signals
-from coordctl.access import checks, document, plan
+from coordctl.access import checks, document, plan, sign_on
 from coordctl.access.rules import ROOT, Rules, manager_of, read_cluster
 from coordctl.options import (
     EXIT_FAILED,
@@ -96,10 +96,11 @@ def _plan(client: Client, sections: Mapping[str, Any], prune: bool) -> list[plan
             f"--prune needs all sections, in case the file is cut off: add `{missing[0]}: {{}}` if there is to be none"
         )
     then = plan.outcome(now, file, prune)
+    changes = [] if file.sign_on is None else sign_on.planned(client, now, then)
     if faults := list(checks.faults(now, then, client.auth_status(), settings)):
         raise document.Refused(*faults)
     _name_unlisted(file, then, prune)
-    return plan.changes(client, now, then, settings)
+    return sorted(changes + plan.changes(client, now, then, settings), key=lambda each: each.stage)
 
 
 def _name_unlisted(file: Rules, then: Rules, prune: bool) -> None:

@@ -2,11 +2,11 @@
 
 import enum
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
 from functools import partial
-from itertools import groupby
+from itertools import groupby, islice
 
 from coordctl.access.document import spell_limits
 from coordctl.access.rules import CALLS_AT_ONCE, ROOT, Rules, manager_of
@@ -16,6 +16,8 @@ from coordinator_client._model import calls
 from coordinator_client.pb import auth_pb2, common_pb2
 from coordinator_common.purposes import Layout
 from coordinator_common.services.service_rules import DNS_USER
+
+Step = Callable[[], object]
 
 
 class Stage(enum.IntEnum):
@@ -37,7 +39,7 @@ class Change:
     action: str
     subject: str
     detail: str
-    steps: Sequence[Callable[[], object]]
+    steps: Iterable[Step]
     done: bool = False
 
     def __str__(self) -> str:
@@ -66,7 +68,7 @@ def outcome(now: Rules, file: Rules, prune: bool) -> Rules:
 
 
 def changes(client: Client, now: Rules, then: Rules, layout: Layout) -> list[Change]:
-    """Returns the changes from the rules `now` to the rules `then`, in the order in which they are made."""
+    """Returns the changes from the rules `now` to the rules `then`, except for sign-on."""
     found = [*_of_roles(client, now, then, layout), *_of_users(client, now, then)]
     for limited in sorted(now.quotas | then.quotas):
         subject, which = f"quota of the {limited}", limited._asdict()
@@ -79,7 +81,7 @@ def changes(client: Client, now: Rules, then: Rules, layout: Layout) -> list[Cha
                 detail += f" (was {_in_words(now.quotas[limited])})"
             step = partial(client.set_quota, **which | limits)
             found.append(Change(Stage.GRANT, "set", subject, detail, [step]))
-    return sorted(found, key=lambda each: each.stage)
+    return found
 
 
 def _in_words(limits: dict[str, int]) -> str:
@@ -93,14 +95,13 @@ def _of_roles(client: Client, now: Rules, then: Rules, layout: Layout) -> Iterat
             yield Change(Stage.DELETE, "delete", subject, "", [partial(client.delete_role, name)])
             continue
         if name not in now.roles:
-            yield Change(Stage.ADD, "add", subject, "", [partial(client.add_role, name)])
+            yield Change(Stage.ADD, "add", subject, "", [partial(_add_role, client, name, wanted)])
         if held == wanted:
             continue
         old, new = (list(spell(sorted(each, key=span_of), layout)) for each in (held, wanted))
         both, spans = Chosen([*held, *wanted], []).permissions(layout), set(map(span_of, wanted))
         if gained := ", ".join(sorted({*new} - {*old})):
-            steps = [partial(_set, client, name, each) for each in both if each not in held]
-            yield Change(Stage.GRANT, "grant to", subject, gained, steps)
+            yield Change(Stage.GRANT, "grant to", subject, gained, _lacking(client, name, both))
         if lost := ", ".join(sorted({*old} - {*new})):
             steps = [partial(_set, client, name, each) for each in wanted.difference(both)]
             steps += (
@@ -111,11 +112,27 @@ def _of_roles(client: Client, now: Rules, then: Rules, layout: Layout) -> Iterat
             yield Change(Stage.REVOKE, "revoke from", subject, lost, steps)
 
 
+def _add_role(client: Client, role: str, permissions: Iterable[Permission]) -> None:
+    """Adds a role with its first permissions, in one write. An older node ignores them, and `_lacking` follows up."""
+    short = (each for each in permissions if len(each.key + each.range_end) <= 1024)
+    request = auth_pb2.AddRoleRequest(name=role, permissions=map(_message, islice(short, 100)))
+    client._connection.call(calls.ADD_ROLE, request, safe=False)
+
+
+def _lacking(client: Client, role: str, permissions: Iterable[Permission]) -> Iterator[Step]:
+    """Yields a call for each of these permissions that the role lacks by then."""
+    held = set(client.get_role(role).permissions)
+    yield from (partial(_set, client, role, each) for each in permissions if each not in held)
+
+
+def _message(permission: Permission) -> auth_pb2.Permission:
+    keys = common_pb2.Selector(key=permission.key, range_end=permission.range_end)
+    return calls.permission_message(permission.access, keys)
+
+
 def _set(client: Client, role: str, permission: Permission) -> None:
     """Replaces a role's access to these keys. Unlike a grant, this can narrow it, in every format of the cluster."""
-    keys = common_pb2.Selector(key=permission.key, range_end=permission.range_end)
-    message = calls.permission_message(permission.access, keys)
-    request = auth_pb2.GrantPermissionRequest(role=role, permission=message)
+    request = auth_pb2.GrantPermissionRequest(role=role, permission=_message(permission))
     client._connection.call(calls.GRANT_PERMISSION, request, safe=False)
 
 
@@ -147,11 +164,12 @@ def make(planned: Sequence[Change]) -> None:
     stopped = threading.Event()
 
     def run(change: Change) -> None:
-        for step in change.steps:
-            if stopped.is_set():
-                return
-            step()
-        change.done = True
+        steps = iter(change.steps)
+        while not (stopped.is_set() or change.done):
+            if step := next(steps, None):
+                step()
+            else:
+                change.done = True
 
     with ThreadPoolExecutor(CALLS_AT_ONCE) as pool:
         try:

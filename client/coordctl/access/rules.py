@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from coordctl import output
-from coordinator_client import Client, NotFound, Permission
+from coordinator_client import Client, NotFound, Permission, RequestRefused
 from coordinator_common.sign_on import is_signed_on
 
 ROOT = "root"
@@ -48,6 +48,12 @@ class Rules:
     sign_on: dict[str, Any] | None = None
     """None if a file does not have this section."""
 
+    def roles_of_sign_on(self) -> set[str]:
+        """Returns the roles that groups and jobs get. The cluster must have checked the section."""
+        section = self.sign_on or {}
+        of_jobs = (job["roles"] for job in section.get("jobs", {}).values())
+        return set[str]().union(*section.get("people", {}).get("groups", {}).values(), *of_jobs)
+
 
 def read_cluster(client: Client) -> Rules:
     """Returns the cluster's rules, without the users and roles that others manage. Users keep all their roles."""
@@ -59,7 +65,17 @@ def read_cluster(client: Client) -> Rules:
             for each in client.quotas()
             if each.limits and not manager_of(each.user)
         },
+        _sign_on(client),
     )
+
+
+def _sign_on(client: Client) -> dict[str, Any]:
+    try:
+        return client.get_sign_on()
+    except RequestRefused as error:
+        if error.reason != "OLD_VERSION":
+            raise
+        return {}
 
 
 def _own[RecordT](names: Iterable[str], get: Callable[[str], RecordT]) -> Iterator[RecordT]:

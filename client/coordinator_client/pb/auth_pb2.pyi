@@ -246,10 +246,12 @@ class ListTokensResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., tokens: _Optional[_Iterable[_Union[ApiToken, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class AddRoleRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "permissions")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    permissions: _containers.RepeatedCompositeFieldContainer[Permission]
+    def __init__(self, name: _Optional[str] = ..., permissions: _Optional[_Iterable[_Union[Permission, _Mapping]]] = ...) -> None: ...
 
 class DeleteRoleRequest(_message.Message):
     __slots__ = ("name",)

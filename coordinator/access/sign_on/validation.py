@@ -13,7 +13,7 @@ from coordinator.access.sign_on.providers import check_url
 from coordinator.errors import invalid, too_many_bytes
 from coordinator.net.outbound.tls import context_for_authorities
 from coordinator.state.accounts import ROLES_PER_USER_MAX
-from coordinator.state.sign_on.config import Config, Job, People
+from coordinator.state.sign_on.config import ClaimValue, Config, Job, People
 
 SIZE_BYTES_MAX = 512 * 1024
 LOGIN_TTL_S_MIN, LOGIN_TTL_S_MAX = 60, 12 * 3600
@@ -47,7 +47,7 @@ def config_in(document: str) -> Config:
     if (size := len(document.encode())) > SIZE_BYTES_MAX:
         raise too_many_bytes("the size of the section sign_on", size, SIZE_BYTES_MAX)
     try:
-        config = msgspec.json.decode(document, type=Config)
+        config = msgspec.json.decode(document, type=Config, strict=False)
     except (msgspec.DecodeError, RecursionError) as error:
         raise invalid("sign_on", str(error)[:300]) from None
     fits = LOGIN_TTL_S_MIN <= config.login_ttl_s <= LOGIN_TTL_S_MAX
@@ -127,7 +127,10 @@ def _job(name: str, job: Job, people: People | None) -> Job:
         _require(
             f"{path}.claims.{claim}", exact, "must be a value or a list of values, without `*`"
         )
-    claims = dict(sorted(job.claims.items()))
+    claims: dict[str, ClaimValue | tuple[ClaimValue, ...]] = {}
+    for claim, value in sorted(job.claims.items()):
+        first, *others = sorted(texts_of(value))
+        claims[claim] = (first, *others) if others else first
     return replace(job, claims=claims, roles=_roles(f"{path}.roles", job.roles))
 
 

@@ -92,18 +92,8 @@ class SignOnRules:
         self._accounts.load(
             Configured(CONFIGURED, new, change.client_secret, self._accounts.revision)
         )
-        same_people = _meaning_of_groups(old) == _meaning_of_groups(new)
-        same_jobs = {
-            name
-            for name, job in new.jobs.items()
-            if name in old.jobs and replace(old.jobs[name], roles=job.roles, ca=job.ca) == job
-        }
         for identity in list(self._identities()):
-            if identity.user.startswith(PERSON):
-                groups = new.people.groups if new.people and same_people else {}
-                grounds = tuple(each for each in identity.grounds if each in groups)
-            else:
-                grounds = tuple(each for each in identity.grounds if each in same_jobs)
+            grounds = _remaining_grounds(identity, old, new)
             if grounds != identity.grounds:
                 self._accounts.load(replace(identity, grounds=grounds))
             self._set_roles(identity.user, self._roles(identity.user, grounds))
@@ -151,12 +141,7 @@ class SignOnRules:
         return (each for each in found if isinstance(each, Identity))
 
     def _roles(self, user: str, grounds: tuple[str, ...]) -> tuple[str, ...]:
-        config = configured(self._accounts).config
-        if user.startswith(PERSON):
-            groups = config.people.groups if config.people else {}
-            named = {role for each in grounds for role in groups.get(each, ())}
-        else:
-            named = {role for each in grounds for role in config.jobs[each].roles}
+        named = _named_roles(configured(self._accounts).config, user, grounds)
         return tuple(sorted(each for each in named if each == ROOT or self._accounts.role(each)))
 
     def _set_roles(self, name: str, roles: tuple[str, ...]) -> Failure | None:
@@ -192,6 +177,37 @@ class SignOnRules:
         for name in unused or ([expired[0][2]] if full else []):
             self._change(c.DeleteUser(name))
         return None
+
+
+def takes_root(accounts: Accounts, user: str, new: Config) -> bool:
+    """Returns whether a configuration would leave a user of sign-on without the role root."""
+    identity = identity_of(accounts, user)
+    if identity is None or identity.user != user:
+        return False
+    grounds = _remaining_grounds(identity, configured(accounts).config, new)
+    return ROOT not in _named_roles(new, user, grounds)
+
+
+def _remaining_grounds(identity: Identity, old: Config, new: Config) -> tuple[str, ...]:
+    """Returns the grounds of a login that mean the same in a new configuration."""
+    if identity.user.startswith(PERSON):
+        same = _meaning_of_groups(old) == _meaning_of_groups(new)
+        groups = new.people.groups if new.people and same else {}
+        return tuple(each for each in identity.grounds if each in groups)
+    return tuple(
+        name
+        for name in identity.grounds
+        if (job := new.jobs.get(name))
+        and (before := old.jobs.get(name))
+        and replace(job, roles=before.roles, ca=before.ca) == before
+    )
+
+
+def _named_roles(config: Config, user: str, grounds: tuple[str, ...]) -> set[str]:
+    if user.startswith(PERSON):
+        groups = config.people.groups if config.people else {}
+        return {role for each in grounds for role in groups.get(each, ())}
+    return {role for each in grounds for role in config.jobs[each].roles}
 
 
 def _meaning_of_groups(config: Config) -> tuple[str, str, str] | None:

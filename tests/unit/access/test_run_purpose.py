@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from coordctl.commands import root
-from coordinator.gateways.etcd.pb import kv_pb2
+from coordinator.gateways.etcd.pb import kv_pb2 as etcd
 from coordinator.state import commands
 from coordinator_client.pb import kv_pb2
 from coordinator_common.purposes import APP, READ, READ_WRITE, RUN, WRITE, Keys, grant_for
@@ -59,8 +59,8 @@ def writes():
         yield "DELETE", f"/v1/kv{key}", None
         yield "PUT", "/v1/txn", [{"KV": {"Verb": "set", "Key": key[1:], "Value": b64(PLAIN)}}]
         yield "POST", "/v3/kv/put", {"key": b64(key.encode()), "value": b64(PLAIN)}
-        yield "etcdserverpb.KV/Put", kv_pb2.PutRequest(key=key.encode(), value=PLAIN)
-        yield "etcdserverpb.KV/DeleteRange", kv_pb2.DeleteRangeRequest(key=key.encode())
+        yield "etcdserverpb.KV/Put", etcd.PutRequest(key=key.encode(), value=PLAIN)
+        yield "etcdserverpb.KV/DeleteRange", etcd.DeleteRangeRequest(key=key.encode())
         yield "coordinator.v1.KV/Put", kv_pb2.PutRequest(key=key.encode(), value=PLAIN)
 
 

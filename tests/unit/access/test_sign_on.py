@@ -34,7 +34,7 @@ class Desk:
         self.gated, self.provider, self.sign_on = gated, provider, gated.access.logins.sign_on
         groups = {"shop": ["ann"], "billing": ["bob"]}
         self.people = {"issuer": provider.issuer, "client_id": "coordinator", "groups": groups}
-        claims = {"project_id": 7, "ref": ["main", "release"]}
+        claims = {"project_id": "7", "ref": ["main", "release"]}
         self.job = {"issuer": provider.issuer, "audience": "ci", "claims": claims, "roles": ["bob"]}
 
     async def configure(self, people={}, job={}, user="root", more={}, **fields):  # noqa: B006  # only read

@@ -16,6 +16,8 @@ from coordinator.state import accounts
 from coordinator_client import Access, Client, Permission, errors
 from coordinator_common.prefixes import prefix_end
 from coordinator_common.purposes import APP, PURPOSES, RUN
+from tests.support.oidc_provider import Provider
+from tests.support.ports import NOWHERE
 from tests.unit.cli.live import running
 
 FILE = """\
@@ -227,6 +229,76 @@ def test_a_failure_names_what_is_left_and_another_run_finishes(live, monkeypatch
     assert "add user u\n" in done.stdout and "grant to user" not in done.stdout
     assert "left: grant to user u: a\n" in done.stderr and "1 of 5 changes are left" in done.stderr
     assert apply(live, SMALL).stdout == "grant to user u: a\n"
+
+
+SIGN_ON = """\
+roles:
+  a: {}
+users: {}
+sign_on:
+  login_ttl_s: 600
+  people:
+    issuer: ISSUER
+    client_id: coordinator
+    client_secret_env: CLIENT_SECRET
+    groups:
+      '007': [a]
+  jobs:
+    other:
+      issuer: ISSUER
+      audience: ci
+      claims:
+        project_id: '8'
+      roles: [root]
+    rights:
+      issuer: ISSUER
+      audience: ci
+      claims:
+        project_id: '7'
+      roles: [root]
+quotas: {}
+""".replace("ISSUER", f"http://{NOWHERE}")
+
+
+@full
+def test_sign_on_is_checked_compared_and_exported_without_its_secret(live, monkeypatch):
+    assert "variable CLIENT_SECRET" in apply(live, SIGN_ON, code=2).stderr
+    monkeypatch.setenv("CLIENT_SECRET", "hunter2")
+    assert "sign_on: the role b is" in apply(live, SIGN_ON.replace("[a]", "[b]"), code=2).stderr
+    assert "`gropus`" in apply(live, SIGN_ON.replace("groups", "gropus"), code=2).stderr
+    assert export(live) == NOTHING
+    said = apply(live, SIGN_ON.replace("'", "")).output
+    assert 'people.groups.007 ["a"]' in said and "hunter2" not in said
+    assert export(live) == SIGN_ON
+    monkeypatch.setenv("CLIENT_SECRET", "another")
+    assert apply(live, SIGN_ON).stdout == "set sign_on: a new client secret\n"
+    monkeypatch.delenv("CLIENT_SECRET")
+    assert apply(live, SIGN_ON, "--prune").stdout == "nothing to change\n"
+    assert apply(live, NOTHING).stdout == "nothing to change\n"
+    assert "add `sign_on: {}`" in apply(live, NOTHING, "--prune", code=2).stderr
+    without_role = SIGN_ON.replace("\n  a: {}", " {}")
+    assert "the role a is missing" in apply(live, without_role, "--prune", code=2).stderr
+    apply(live, NOTHING + "sign_on: {}", "--prune")
+    assert export(live) == NOTHING
+
+
+@full
+def test_a_job_that_applies_the_file_keeps_root_and_is_not_pruned(live, monkeypatch):
+    monkeypatch.setenv("CLIENT_SECRET", "hunter2")
+    live.add_ann()
+    provider = live.stage.run(Provider().__aenter__)
+    try:
+        text = SIGN_ON.replace(f"http://{NOWHERE}", provider.issuer)
+        apply(live, text, login=("--user", "root:x"))
+        job = "--token", live.client.issue_job_token(provider.jwt(aud="ci", project_id=7)).token
+    finally:
+        live.stage.run(provider.stop)
+    assert "job~" not in export(live, *job)
+    for other in text.replace("'7'", "'9'"), "[a]".join(text.rsplit("[root]", 1)), "sign_on: {}":
+        assert "root from you" in apply(live, other, login=job, code=2).stderr
+    said = apply(live, text.replace("[root]", "[a]", 1), "--prune", login=job).stdout
+    assert "delete user ann" in said and "job~" not in said
+    assert "roles root" in live.run(*job, "auth", "status").stdout
 
 
 NAMES = [
