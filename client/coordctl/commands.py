@@ -99,6 +99,9 @@ PARTS = {
         "config_history:history",
         "config_history:diff",
         "config_history:rollback",
+        "config_sealing:keygen",
+        "config_reseal:reseal",
+        "config_run:run",
     )
 }
 """Subcommands that are defined outside their group's module, by the name of the group."""

@@ -54,6 +54,13 @@ def _one_profile(_: click.Context, __: click.Parameter, values: tuple[str, ...])
     return values[0]
 
 
+def profiles_of(values: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the profiles in the values of `profiles_option`."""
+    if not all(profiles := split_profiles(values)):
+        raise click.BadParameter("a profile is empty", param_hint="--profile")
+    return profiles
+
+
 profile_option = click.option(
     "-p",
     "--profile",
@@ -66,6 +73,14 @@ profile_option = click.option(
     show_default=True,
     help="The profile (environment) that the document applies to, such as dev or prod. A document of the profile "
     "named `default` applies to all profiles.",
+)
+profiles_option = click.option(
+    "-p",
+    "--profile",
+    type=arguments.text,
+    multiple=True,
+    help="A profile that the program runs with, such as prod. Repeat the option or use commas for several profiles; "
+    "later profiles take precedence.",
 )
 label_option = click.option(
     "--label",
@@ -132,14 +147,7 @@ def list_documents(application: str | None) -> None:
 
 @config.command(short_help="Prints a program's merged settings and their sources.")
 @click.argument("application", type=arguments.text)
-@click.option(
-    "-p",
-    "--profile",
-    type=arguments.text,
-    multiple=True,
-    help="A profile that the program runs with, such as prod. Repeat the option or use commas for several profiles; "
-    "later profiles take precedence.",
-)
+@profiles_option
 @label_option
 @click.option(
     "--next",
@@ -163,9 +171,7 @@ def show(
 
     The table masks secrets. The output in JSON has them, because programs read their settings from it.
     """
-    profile = split_profiles(profile)
-    if not all(profile):
-        raise click.BadParameter("a profile is empty", param_hint="--profile")
+    profile = profiles_of(profile)
     request = Request(
         (application,), profile or (DEFAULT_PROFILE,), label, Program(early=early), platform
     )

@@ -5,6 +5,7 @@ import json
 import shlex
 from collections.abc import Sequence
 from itertools import permutations
+from pathlib import Path
 from typing import Any
 
 import click
@@ -17,6 +18,7 @@ from coordctl.config_effect import (
     undo_command,
     wait_option,
 )
+from coordctl.config_sealing import key_path, sealed_assignment
 from coordctl.edits import ATTEMPTS_MAX, report_session
 from coordctl.options import connection_words, options, shared_options, warn
 from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, PermissionDenied, Put
@@ -55,6 +57,13 @@ from coordinator_common.printing import visible
     is_flag=True,
     help="""Read each VALUE as JSON, to choose its type or to give a list: 'zip="12345"', 'hosts=["a", "b"]'.""",
 )
+@click.option(
+    "--sealed",
+    is_flag=True,
+    help="Read the value of the one NAME from standard input, and store it encrypted, so that only programs with the "
+    "private key can read it. A single line loses its line end.",
+)
+@click.option("--public-key", type=key_path, metavar="FILE", help="The key for --sealed.")
 @wait_option
 @secrets.show_secrets_option
 @shared_options
@@ -65,6 +74,8 @@ def set_properties(
     label: str,
     unset: tuple[str, ...],
     as_json: bool,
+    sealed: bool,
+    public_key: Path | None,
     wait: bool,
 ) -> None:
     """Changes or removes single properties of a profile in one revision, and prints their old and new values.
@@ -79,6 +90,10 @@ def set_properties(
     On a terminal, the command then reports how many running programs have taken the change.
     """
     place = Place(application, profile, label)
+    if sealed and not as_json:
+        assignments = (sealed_assignment(assignments, public_key),)
+    elif sealed or public_key:
+        raise click.UsageError("--sealed and --public-key go together, and without --json")
     edits = _edits(assignments, unset, as_json)
     with options().connect() as client:
         editor, revision = _commit(client, place, edits, as_json)

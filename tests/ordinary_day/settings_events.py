@@ -79,6 +79,21 @@ async def settings_are_deployed_and_taken_back(day: Day, random: Random) -> None
 
 
 @event()
+async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
+    """A program that has no key, and doesn't use the secret, starts and goes on getting its changes."""
+    root, shared = day.production.clients["root"], "/config/application/stall/mail.password"
+    await root.put(shared, "clear")
+    async with root.config("stall", profile="stall", report_version=False) as running:
+        await root.put(shared, "{cipher}682bc583f4641835fa2db00935529366")
+        await running.wait_for_revision((await root.put("/config/stall/stall/price", "2")).revision)
+        async with root.config("stall", profile="stall", report_version=False) as started:
+            prices = [each.current.get("price") for each in (running, started)]
+    day.judge.require(prices == ["2", "2"], f"beside a sealed value, the prices were {prices}")
+    await root.delete(shared)
+    await root.delete("/config/stall/", prefix=True)
+
+
+@event()
 async def a_hotfix_reaches_the_repository(day: Day, random: Random) -> None:
     """A push needs no option once the folder has a hotfix, nor while it leaves the mended document alone."""
     root, coordctl = day.production.clients["root"], day.production.coordctl

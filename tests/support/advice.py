@@ -35,6 +35,8 @@ FOLLOWED_ELSEWHERE = {
     "test_the_programs_state_is_kept_beneath_and_counts_again",
     "machine is drained: end that": "unit/catalog/test_states.py::"
     "test_a_program_without_its_session_gets_ready_on_a_drained_machine",
+    "--sealed needs --public-key": "unit/cli/test_config_sealed.py::test_mistakes_store_nothing",
+    "another of Spring's modes": "clients/test_spring_sealed.py::test_values_of_all_modes_are_resealed",
     "ends the wait": "unit/test_lock_wait.py::test_the_library_says_how_long_the_wait_lasts_and_how_to_end_it",
     "a part is written": "unit/subtrees/test_kinds.py::test_who_loses_the_role_root_writes_for_no_further_owner",
     "`coordctl {}` restores": "unit/cli/test_rollback.py::test_undo_leads_on_after_a_compaction",
@@ -83,6 +85,8 @@ NO_REFUSALS = (
 )
 NO_REMEDIES = (
     # The command is only mentioned.
+    "like the .pub file of",
+    "like the .key file of",
     "may have undone a concurrent",
     "has no ExecStart",
     "is changing this machine",

@@ -417,6 +417,8 @@ def on_core(folders: str, third_party: str = "") -> Allowed:
 
 CLIENT_PACKAGES = {
     "coordctl": allow(f"{LIBRARY} coordctl", "click google.protobuf msgspec rich"),
+    "coordctl.config_sealing": allow(f"{LIBRARY} coordctl", "click cryptography"),
+    "coordctl.spring_ciphers": allow("coordinator_common.configuration", "cryptography"),
     "coordctl.access": allow(f"{LIBRARY} coordctl", "click yaml"),
     "cli": allow("coordctl", ""),
     "coordinator_common": allow(SHARED, "grpc msgspec"),
@@ -426,6 +428,7 @@ CLIENT_PACKAGES = {
     "coordinator_common.configuration": allow(
         SHARED, "dotenv javaproperties jsonschema_rs msgspec tomlkit yaml"
     ),
+    "coordinator_common.configuration.sealing": allow(SHARED, "cryptography"),
     "coordinator_common.certificates.x509": allow("coordinator_common.lazy", "cryptography"),
     "coordinator_common.diagnosis": allow("coordinator_common.diagnosis", "msgspec"),
     "coordinator_common.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),

@@ -36,6 +36,7 @@ from coordctl.config_files.layout import (
 )
 from coordctl.config_files.memory import Memory, OtherChange
 from coordctl.config_files.stored import Stored, read_schemas, read_stored, refuse_application
+from coordctl.config_sealing import SPRING_HEADING
 from coordctl.options import (
     EXIT_FAILED,
     EXIT_USAGE,
@@ -241,6 +242,13 @@ def push(
     folder = read_folder(directory, exclude)
     for path in folder.skipped:
         warn(f"{path} is skipped: it is no document")
+    if private := [
+        path for path, content in folder.files.items() if SPRING_HEADING.strip().encode() in content
+    ]:
+        _refuse(
+            f"{path} has the password of a key store: move it and the private keys out of {directory}"
+            for path in private
+        )
     if not folder.files and not (prune and applications):
         _refuse([f"{directory} has no documents: their names end with {', '.join(FORMATS)}"])
     with options().connect() as client:

@@ -25,12 +25,17 @@ def die_with_parent() -> None:
 
 
 def main(command: list[str], environment: dict[bytes, bytes] | None = None) -> int:
-    """Replaces this process with the command. If that fails, returns the exit code that a shell would return."""
+    """Like `execute`, but the command dies with this process's parent."""
     parent = os.getppid()
     die_with_parent()
     if os.getppid() != parent:
         # The parent died before the call above took effect.
         return 128 + signal.SIGKILL
+    return execute(command, environment)
+
+
+def execute(command: list[str], environment: dict[bytes, bytes] | None) -> int:
+    """Replaces this process with the command. If that fails, returns the exit code that a shell would return."""
     for name in IGNORED_BY_PYTHON:
         signal.signal(getattr(signal, name), signal.SIG_DFL)
     variables = os.environb if environment is None else environment

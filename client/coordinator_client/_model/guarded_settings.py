@@ -1,4 +1,4 @@
-"""Keeps a program without a settings type from reading a value that lacks an environment variable.
+"""Keeps a program without a settings type from reading a value that lacks an environment variable or a key.
 
 Such a program gets all properties, also those that are meant for other programs. So it is only an error to read one.
 """

@@ -15,6 +15,7 @@ from coordinator_common.configuration.placeholders import (
     for_json,
     text_of,
 )
+from coordinator_common.configuration.sealed import Opener, is_sealed
 from coordinator_common.configuration.sources import Source, with_assignments
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.tree import (
@@ -41,12 +42,13 @@ class Merged:
         *,
         resolve: bool = True,
         as_written: bool = True,
+        opener: Opener | None = None,
     ) -> None:
         """Merges `sources`, which are ordered as `find_sources` returns them.
 
         `environment` supplies the values for placeholders that name no property. If `resolve` is false, placeholders
         stay as they are. If `as_written` is false, the spelling of values is ignored, as in Spring: a placeholder for
-        `1.10` or `no` then gives `1.1` or `false`.
+        `1.10` or `no` then gives `1.1` or `false`. `opener` opens sealed values; without it, they stay sealed.
         """
         self.sources = sources
         self.entries = entries_of(source.properties for source in sources)
@@ -59,6 +61,9 @@ class Merged:
         If sources spell a name differently (`max-size`, `maxSize`), the spelling of the source with the lowest
         precedence is used.
         """
+        self.stand_ins: dict[SourceProperty, Leaf] = {}
+        """What programs get for properties whose sealed values can't be opened."""
+        self._opener = opener
         self._resolve = resolve
         self._as_written = as_written
         self._environment = {} if environment is None else environment
@@ -138,7 +143,8 @@ class Merged:
 
     def value_of(self, entry: SourceProperty) -> Leaf:
         """Returns a property's value with its placeholders replaced. Raises InvalidDocument."""
-        if not (self._resolve and isinstance(entry.value, str) and "${" in entry.value):
+        has_placeholder = isinstance(entry.value, str) and "${" in entry.value
+        if not (self._resolve and (has_placeholder or (self._opener and is_sealed(entry.value)))):
             return entry.value
         key = entry.rank, entry.name
         if key not in self._filled:
@@ -154,7 +160,9 @@ class Merged:
         return for_json(self.value_of(entry))
 
     def value_for_programs(self, entry: SourceProperty) -> Leaf | Unfilled:
-        """Like `value_of`, but withholds a value that lacks an environment variable."""
+        """Like `value_of`, but withholds a value that lacks an environment variable, or a key to open it."""
+        if fault := self.locked_in(entry):
+            return self.stand_ins.get(entry, Unfilled(fault))
         if not (variables := self.missing_in(entry).variables):
             return self.value_of(entry)
         placeholders = _listed(["${" + name + "}" for name in variables])
@@ -180,6 +188,16 @@ class Merged:
         """
         placeholders = self.missing_in(entry).placeholders
         return f"{_NO_VALUE} {_listed(placeholders)}" if placeholders else ""
+
+    def locked_in(self, entry: SourceProperty) -> str:
+        """Returns a message if a property has or names a sealed value that can't be opened; else an empty string."""
+        causes = self.missing_in(entry).locked
+        return f"{self.locate(entry)}: {causes[0]}" if causes else ""
+
+    def has_opened(self, entry: SourceProperty) -> bool:
+        """Returns whether the text of a sealed value has been put into a property's value."""
+        filled = self._filled.get((entry.rank, entry.name))
+        return filled is not None and bool(filled[1].opened)
 
     def locate(self, entry: SourceProperty) -> str:
         """Returns a text for error messages that names a property and the document that defines it."""
@@ -223,6 +241,7 @@ class Merged:
             {name: self._text(entry) for name, entry in self.winners.items()},
             outside,
             {each.name: self._text(each) for each in reversed(self.entries)},
+            self._opener,
         )
 
     def _fill(self, resolver: Resolver, entry: SourceProperty) -> str:

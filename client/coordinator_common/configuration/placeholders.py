@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration.names import canonical, is_variable
+from coordinator_common.configuration.sealed import CannotOpen, Opener, is_sealed
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import Leaf, Properties
 from coordinator_common.masking import mask
@@ -58,11 +59,18 @@ def _float_text(value: float) -> str:
 
 
 class Missing(NamedTuple):
-    """The first few placeholders of a text that have no value. One that may be a part of a secret is named `…`."""
+    """The first few placeholders of a text that have no value, and what became of the sealed values in it.
+
+    A placeholder that may be a part of a secret is named `…`.
+    """
 
     placeholders: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     """The names of those that stay in the text, and are spelled like environment variables."""
+    locked: tuple[str, ...] = ()
+    """The reasons why sealed values could not be opened."""
+    opened: tuple[str, ...] = ()
+    """The sealed values that were opened."""
 
     def with_those_of(self, other: Missing) -> Missing:
         """Returns the placeholders of both."""
@@ -99,11 +107,15 @@ class Resolver:
         properties: Properties,
         outside: Callable[[str], str | None] = lambda name: None,
         exact: Properties | None = None,
+        opener: Opener | None = None,
     ) -> None:
         """Creates a resolver for the merged `properties`. A placeholder without a value stays as it is.
 
         `outside` looks up a name that is not a property, such as an environment variable. `exact` has the properties of
         all sources, each spelled as in its own source.
+
+        `opener` opens sealed values. Without it, they stay sealed, and a placeholder for one stays if it is only a part
+        of a text, because nobody could open it there.
         """
         self.missing = Missing()
         """The placeholders for which the last call of `fill` found no value."""
@@ -115,6 +127,7 @@ class Resolver:
         self._exact = properties if exact is None else exact
         self._properties = properties
         self._outside = outside
+        self._opener = opener
         self._known: dict[tuple[str, int], tuple[str, Missing]] = {}
         self._left = LENGTH_MAX
 
@@ -129,6 +142,8 @@ class Resolver:
 
     def _fill(self, text: str, names: tuple[str, ...]) -> str:
         """Replaces the placeholders in a text. `names` are the enclosing placeholders that are being replaced."""
+        if is_sealed(text):
+            return self._open(text)
         if "${" not in text:
             return text
         if len(names) > DEPTH_MAX:
@@ -143,9 +158,23 @@ class Resolver:
                 parts += text[position : start - 1], "${"
                 position = start + 2
                 continue
-            parts += text[position:start], self._value(text[start + 2 : end], names)
+            value, placeholder = self._value(text[start + 2 : end], names), text[start : end + 1]
+            if self._opener is None and is_sealed(value) and placeholder != text:
+                value = placeholder
+            parts += text[position:start], value
             position = end + 1
         return "".join((*parts, text[position:]))
+
+    def _open(self, value: str) -> str:
+        """Returns the text in a sealed value, in which `${` is no placeholder. Returns the value if that fails."""
+        if self._opener is None:
+            return value
+        try:
+            text, outcome = self._opener(value), Missing(opened=(value,))
+        except CannotOpen as error:
+            text, outcome = value, Missing(locked=(str(error),))
+        self.missing = self.missing.with_those_of(outcome)
+        return text
 
     def _value(self, content: str, names: tuple[str, ...]) -> str:
         """Returns the replacement for a placeholder. `content` is the text between its braces."""
@@ -158,13 +187,16 @@ class Resolver:
 
     def _find(self, content: str, names: tuple[str, ...]) -> str:
         name, default = _split(content)
-        before = self.missing
+        before, self.missing = self.missing, Missing()
         name = self._fill(name, (*names, "${…}")).strip()
+        if self.missing.opened:  # Messages quote names, and are stored in the cluster.
+            raise InvalidDocument("a sealed value can't be a part of a placeholder's name")
+        self.missing = before.with_those_of(self.missing) if any(self.missing) else before
         if (found := self._property(name, names)) is not None:
             return found
         if default is not None:
             # In `${url.${STAGE}:none}`, the default also replaces the variable in the name.
-            self.missing = Missing(self.missing.placeholders, before.variables)
+            self.missing = self.missing._replace(variables=before.variables)
             return self._fill(default, (*names, name))
         placeholder = "${" + content + "}"
         quoted = self._may_quote(name, placeholder)
@@ -189,19 +221,23 @@ class Resolver:
 
     def _property(self, name: str, names: tuple[str, ...]) -> str | None:
         if isinstance(own := self._current, Assignment) and name == own.variable:
-            if (found := self._outside(name)) is not None or own.earlier is None:
+            if (found := self._variable(name)) is not None or own.earlier is None:
                 return found
             return self._filled(name, own.earlier, names, earlier=True)
         # In `port: ${PORT}`, the placeholder means an environment variable, not `port` itself in another spelling.
         relaxed = not is_variable(name)
         if relaxed and name in self._properties:
             return self._filled(name, self._properties[name], names)
-        if name not in self._exact and (found := self._outside(name)) is not None:
+        if name not in self._exact and (found := self._variable(name)) is not None:
             return found
         other = self._spellings.get(canonical(name)) if relaxed else None
         if other is not None and other not in (*names, self._owner):
             return self._filled(other, self._properties[other], names)
         return self._filled(name, self._exact[name], names) if name in self._exact else None
+
+    def _variable(self, name: str) -> str | None:
+        found = self._outside(name)
+        return self._open(found) if is_sealed(found) else found
 
     def _filled(self, name: str, value: Leaf, names: tuple[str, ...], earlier: bool = False) -> str:
         key = name, id(value)  # Several sources can have a value for one name.
@@ -215,7 +251,7 @@ class Resolver:
             self._current, self._current_name = outer
             self._known[key], self.missing = (text, self.missing), before
         text, missing = self._known[key]
-        if missing.placeholders:
+        if any(missing):
             self.missing = self.missing.with_those_of(missing)
         return text
 

@@ -25,4 +25,4 @@ def is_sealed(value: object) -> TypeGuard[str]:
 
 def without_key(value: str) -> NoReturn:
     """The `Opener` of a program that has no key."""
-    raise CannotOpen("the value is sealed, and the program has no key file to open it")
+    raise CannotOpen("the value is sealed, and no private key was given")

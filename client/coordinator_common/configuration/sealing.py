@@ -84,9 +84,9 @@ def read_public_key(file: Path) -> rsa.RSAPublicKey:
         text = decode(content)
         key = serialization.load_pem_public_key(text.encode())
         # Of several keys, the library would take the first, which is the old one if the new one was appended.
-        if text.count("-----BEGIN") == 1 and isinstance(key, rsa.RSAPublicKey):
-            if key.key_size >= BITS_MIN:
-                return key
+        alone = text.count("-----BEGIN") == 1
+        if alone and isinstance(key, rsa.RSAPublicKey) and key.key_size >= BITS_MIN:
+            return key
     raise InvalidKey(
         f"{file} must have one public RSA key in PEM, with at least {BITS_MIN} bits, like the .pub file of "
         "`coordctl config keygen`"

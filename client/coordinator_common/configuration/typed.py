@@ -8,6 +8,7 @@ from typing import Any, cast
 import msgspec
 
 from coordinator_common.configuration.binder import Binder, Bound, Path
+from coordinator_common.configuration.keys import SHARED
 from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.shapes import FROM_TEXT, Shape, shape_of
 from coordinator_common.configuration.text import InvalidDocument
@@ -18,7 +19,13 @@ LISTED_MAX = 10
 HIDDEN = "…"
 """The text that replaces values in messages, because some values are secret."""
 
+_SEALED_CAUSE = (
+    "a validator refuses it, whose message is left out because it may quote a sealed value"
+)
 _AT = re.compile(r"(.*) - at (`key` in )?`\$(.*)`", re.DOTALL)
+_ABOUT_STRUCTURE = re.compile(
+    r"Object (missing required|contains unknown) field `[^`]*`|Expected `[\w |]+`, got `(str|object|array|null)`"
+)
 _ANY_KEY = sentinel("_ANY_KEY")
 """A wildcard in the path of an error, because msgspec does not say which key of a mapping has the invalid value."""
 
@@ -41,7 +48,8 @@ def bind[SettingsT](
 
     Raises InvalidDocument, which names the document, the property and the cause, but no value. It is an error, too, if
     a field's value lacks an environment variable; a plain `dict` has `Unfilled` in that place. With `strict`, every
-    placeholder without a value is an error.
+    placeholder without a value is an error. So is a sealed value that can't be opened, unless no field takes it, or a
+    plain `dict` has it from a shared document.
     """
     try:
         shape = Shape() if into is dict else shape_of(cast(type, into))
@@ -49,6 +57,13 @@ def bind[SettingsT](
         raise InvalidDocument(f"the fields of {into.__name__} can't be read: {error}") from None
     binder = Binder(merged)
     document = binder.document(shape)
+    needed = (
+        entry
+        for entry in binder.used
+        if into is not dict or merged.sources[entry.rank].place.application != SHARED
+    )
+    if locked := [*filter(None, map(merged.locked_in, needed))]:
+        raise InvalidDocument(_listed(locked))
     found = ((entry, merged.unresolved_in(entry)) for entry in binder.used)
     unresolved = _listed([f"{merged.locate(entry)}: {cause}" for entry, cause in found if cause])
     if strict and unresolved:
@@ -159,7 +174,9 @@ def _is_valid(bound: Bound) -> bool:
 def _describe(merged: Merged, binder: Binder, path: Path, cause: str) -> str:
     """Returns the message for a validation error, naming the document and the property that caused it."""
     bound = binder.bound[path]
-    if not re.match("Object (missing required|contains unknown) field|Expected `", cause):
+    if any(map(merged.has_opened, bound.entries)):
+        cause = cause if _ABOUT_STRUCTURE.fullmatch(cause) else _SEALED_CAUSE
+    elif not re.match("Object (missing required|contains unknown) field|Expected `", cause):
         cause = _without_values(cause, bound.value)
     if len(bound.entries) == 1 and path and not (isinstance(bound.value, dict) and bound.value):
         unresolved = merged.unresolved_in(bound.entries[0])

@@ -55,6 +55,8 @@ class Written(NamedTuple):
 class Unfilled:
     """Takes the place of a value that names an environment variable which is not set, such as `${SIGNING_KEY}`.
 
+    It also takes the place of a sealed value that can't be opened.
+
     It is no text, so code that gets hold of it fails instead of using the placeholder as a password. It is no
     dataclass either, which encoders would write as a mapping.
     """
@@ -63,7 +65,7 @@ class Unfilled:
 
     def __init__(self, fault: str) -> None:
         self.fault = fault
-        """A message that names the property and the variable."""
+        """A message that names the property and what it lacks."""
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Unfilled) and self.fault == other.fault

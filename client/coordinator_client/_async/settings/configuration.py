@@ -49,6 +49,8 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
+        key_file: str | os.PathLike[str] | None = None,
+        keep_sealed: bool = False,
     ) -> live_config.LiveConfig[dict[str, Any]]: ...
 
     @overload
@@ -67,6 +69,8 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
+        key_file: str | os.PathLike[str] | None = None,
+        keep_sealed: bool = False,
     ) -> live_config.LiveConfig[SettingsT]: ...
 
     def config(
@@ -84,6 +88,8 @@ class Configuration(KeySpace):
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
         report_version: bool = True,
+        key_file: str | os.PathLike[str] | None = None,
+        keep_sealed: bool = False,
     ) -> live_config.LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
@@ -111,8 +117,13 @@ class Configuration(KeySpace):
 
         `report_version` lets the dashboard show which version of the configuration this program uses. To report the
         version, the client opens a session, and writes one key after each change of the configuration.
+
+        `key_file` has the private keys that open sealed values (docs/guides/secrets.md). If no key opens a value, the
+        settings are invalid, unless no field of `into` takes that value. In a dictionary, such a value from a shared
+        document raises InvalidConfig only when it is read. With `keep_sealed`, the program gets the cipher text.
         """
         with lazy.importing():
+            from coordinator_client._model.sealed_settings import Unsealing
             from coordinator_common.configuration import keys
             from coordinator_common.configuration.profiles import split_profiles
             from coordinator_common.configuration.rollouts import Program
@@ -131,6 +142,7 @@ class Configuration(KeySpace):
         callbacks.check(on_change=on_change, on_error=on_error)
         if not isinstance(into, type):
             raise errors.InvalidArgument(f"into is {validation.shown(into)}, not a class")
+        unsealing = Unsealing(key_file, keep_sealed)
         title = f"configuration {application} {','.join(request.profiles)} {request.label}"
         saver = live_view.saver_for(
             keep_in, title, [keys.prefix_of(each) for each in request.all_applications]
@@ -144,6 +156,7 @@ class Configuration(KeySpace):
             saver,
             None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s"),
             self._reporter(keys.faults_of(application)),
+            unsealing,
             strict,
             self._reporter(keys.programs_of(application), routine=True) if report_version else None,
         )

@@ -9,6 +9,7 @@ import json
 import os
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Self
@@ -25,6 +26,7 @@ from coordinator_client._async.views.joint_keys import JointKeys
 from coordinator_client._async.views.live_view import JOIN_TIMEOUT_S, OnError
 from coordinator_client._async.views.view_saver import ViewSaver
 from coordinator_client._model.guarded_settings import guarded
+from coordinator_client._model.sealed_settings import Unsealing, carry_over
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
@@ -34,11 +36,13 @@ from coordinator_common.configuration.reports import UNRESOLVED, report_of
 from coordinator_common.configuration.sources import Request, find_sources
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.typed import Binding, bind
-from coordinator_common.configuration.values import Properties, budgeted
+from coordinator_common.configuration.values import Properties, Unfilled, budgeted
 from coordinator_common.logs import log as _log
 from coordinator_common.validation import shown
 
 WORKER_NAME = "coordinator-config"
+KEY_CHECK_S = 1.0
+"""How often a program that has refused a change looks whether its key file has changed."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +56,8 @@ class _Loaded[SettingsT]:
     """The keys of the documents that apply to this program."""
     report: bytes
     """The report that says that the program uses this version."""
+    opened: frozenset[str]
+    """The names of the properties that have the text of a sealed value."""
 
 
 class LiveConfig[SettingsT](Opening):
@@ -75,6 +81,7 @@ class LiveConfig[SettingsT](Opening):
         saver: ViewSaver | None,
         keep_wait_s: float | None,
         reporter: Reporter,
+        unsealing: Unsealing,
         strict: bool = False,
         version_reporter: Reporter | None = None,
     ) -> None:
@@ -90,6 +97,9 @@ class LiveConfig[SettingsT](Opening):
         self._first_watch = watches[prefixes[0]]
         self._into = into
         self._strict = strict
+        self._unsealing = unsealing
+        self._newest: Sequence[KeyValue] = ()
+        """The documents that were last taken from the cluster, whether or not they are valid."""
         self._on_change = on_change
         self._on_error = on_error
         self._saver = saver
@@ -100,7 +110,7 @@ class LiveConfig[SettingsT](Opening):
         """The Unix time at which the file `keep_in` was written, while it stands in for the nodes; else None."""
         self._loaded: _Loaded[SettingsT] | None = None
         self._error: errors.InvalidConfig | None = None
-        self._unread: list[KeyValue] | None = None
+        self._unread: Sequence[KeyValue] | None = None
         """The documents that the worker is reading. If the process forks meanwhile, the child must read them, too."""
         self._applying: _Loaded[SettingsT] | None = None
         """The configuration of the latest call of `on_change`, until that call has ended."""
@@ -249,7 +259,7 @@ class LiveConfig[SettingsT](Opening):
         while True:
             try:
                 if self._unread is None:
-                    self._unread = await self._keys.next()
+                    self._unread = await self._next()
             except errors.Closed:
                 return
             try:
@@ -258,6 +268,15 @@ class LiveConfig[SettingsT](Opening):
                 # Keep the worker running after any exception, because a later version of the documents may be valid.
                 self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
             self._unread = None
+
+    async def _next(self) -> Sequence[KeyValue]:
+        """Waits for changed documents. Returns refused ones again if the key file changes, as a key may come late."""
+        while self._error is not None and (key_file := self._unsealing.key_file) is not None:
+            with suppress(errors.DeadlineExceeded):
+                return await self._keys.next(KEY_CHECK_S)
+            if await io.run_slow(key_file.reload):
+                return self._newest
+        return await self._keys.next()
 
     async def _refresh(self, kvs: Sequence[KeyValue]) -> None:
         before = self._known
@@ -311,7 +330,10 @@ class LiveConfig[SettingsT](Opening):
         try:
             with budgeted():
                 entries = ((kv.key, kv.value) for kv in kvs)
-                merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
+                sources = find_sources(entries, self._request, os.environ)
+                merged = Merged(sources, os.environ, opener=self._unsealing.opener())
+                if self._into is dict and (before := self._loaded) is not None:
+                    carry_over(merged, before.properties, before.opened)
                 value_of = merged.value_for_programs
                 properties = {str(name): value_of(each) for name, each in merged.winners.items()}
                 own = self._request.applications
@@ -320,13 +342,14 @@ class LiveConfig[SettingsT](Opening):
                 binding = bind(merged, self._into, strict=self._strict)
         except InvalidDocument as error:
             raise errors.InvalidConfig(f"{error}{hint}") from None
-        if self._into is dict and binding.unresolved:
+        if self._into is dict and Unfilled in map(type, properties.values()):
             binding = replace(binding, settings=guarded(binding.settings))
         revision = max((kv.mod_revision for kv in kvs), default=0)
         documents = frozenset(each.place.key for each in merged.sources)
         keys = [(kv.key, kv.value, kv.mod_revision) for kv in kvs]
         report = report_of(self._request, keys, documents).encode()
-        return _Loaded(guarded(properties), binding, revision, documents, report)
+        opened = frozenset(name for name, each in merged.winners.items() if merged.has_opened(each))
+        return _Loaded(guarded(properties), binding, revision, documents, report, opened)
 
     def _describe_absence(self) -> str:
         """Returns the hint for a program whose application has no document that applies."""
@@ -339,6 +362,8 @@ class LiveConfig[SettingsT](Opening):
 
     async def _load(self, kvs: Sequence[KeyValue], *, from_file: bool = False) -> None:
         """Replaces the current settings by the settings in these documents. Raises InvalidConfig."""
+        if not from_file:
+            self._newest = kvs
         self._loaded = loaded = await io.run_slow(lambda: self._read(kvs))
         # Writing the file's own settings back would make them look new, and might replace those of another program.
         if self._saver is not None and not from_file:

@@ -10,12 +10,14 @@ import json
 import os
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._model.guarded_settings import guarded
+from coordinator_client._model.sealed_settings import Unsealing, carry_over
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._process import forks, signals
 from coordinator_client._sync.core import callbacks
@@ -35,11 +37,13 @@ from coordinator_common.configuration.reports import UNRESOLVED, report_of
 from coordinator_common.configuration.sources import Request, find_sources
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.typed import Binding, bind
-from coordinator_common.configuration.values import Properties, budgeted
+from coordinator_common.configuration.values import Properties, Unfilled, budgeted
 from coordinator_common.logs import log as _log
 from coordinator_common.validation import shown
 
 WORKER_NAME = "coordinator-config"
+KEY_CHECK_S = 1.0
+"""How often a program that has refused a change looks whether its key file has changed."""
 
 
 @dataclass(frozen=True)
@@ -53,6 +57,8 @@ class _Loaded[SettingsT]:
     """The keys of the documents that apply to this program."""
     report: bytes
     """The report that says that the program uses this version."""
+    opened: frozenset[str]
+    """The names of the properties that have the text of a sealed value."""
 
 
 class LiveConfig[SettingsT](Opening):
@@ -76,6 +82,7 @@ class LiveConfig[SettingsT](Opening):
         saver: ViewSaver | None,
         keep_wait_s: float | None,
         reporter: Reporter,
+        unsealing: Unsealing,
         strict: bool = False,
         version_reporter: Reporter | None = None,
     ) -> None:
@@ -91,6 +98,9 @@ class LiveConfig[SettingsT](Opening):
         self._first_watch = watches[prefixes[0]]
         self._into = into
         self._strict = strict
+        self._unsealing = unsealing
+        self._newest: Sequence[KeyValue] = ()
+        """The documents that were last taken from the cluster, whether or not they are valid."""
         self._on_change = on_change
         self._on_error = on_error
         self._saver = saver
@@ -101,7 +111,7 @@ class LiveConfig[SettingsT](Opening):
         """The Unix time at which the file `keep_in` was written, while it stands in for the nodes; else None."""
         self._loaded: _Loaded[SettingsT] | None = None
         self._error: errors.InvalidConfig | None = None
-        self._unread: list[KeyValue] | None = None
+        self._unread: Sequence[KeyValue] | None = None
         """The documents that the worker is reading. If the process forks meanwhile, the child must read them, too."""
         self._applying: _Loaded[SettingsT] | None = None
         """The configuration of the latest call of `on_change`, until that call has ended."""
@@ -252,7 +262,7 @@ class LiveConfig[SettingsT](Opening):
         while True:
             try:
                 if self._unread is None:
-                    self._unread = self._keys.next()
+                    self._unread = self._next()
             except errors.Closed:
                 signals.pass_on()
                 return
@@ -263,6 +273,15 @@ class LiveConfig[SettingsT](Opening):
                 signals.pass_on()
                 self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
             self._unread = None
+
+    def _next(self) -> Sequence[KeyValue]:
+        """Waits for changed documents. Returns refused ones again if the key file changes, as a key may come late."""
+        while self._error is not None and (key_file := self._unsealing.key_file) is not None:
+            with suppress(errors.DeadlineExceeded):
+                return self._keys.next(KEY_CHECK_S)
+            if io.run_slow(key_file.reload):
+                return self._newest
+        return self._keys.next()
 
     def _refresh(self, kvs: Sequence[KeyValue]) -> None:
         before = self._known
@@ -317,7 +336,10 @@ class LiveConfig[SettingsT](Opening):
         try:
             with budgeted():
                 entries = ((kv.key, kv.value) for kv in kvs)
-                merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
+                sources = find_sources(entries, self._request, os.environ)
+                merged = Merged(sources, os.environ, opener=self._unsealing.opener())
+                if self._into is dict and (before := self._loaded) is not None:
+                    carry_over(merged, before.properties, before.opened)
                 value_of = merged.value_for_programs
                 properties = {str(name): value_of(each) for name, each in merged.winners.items()}
                 own = self._request.applications
@@ -327,13 +349,14 @@ class LiveConfig[SettingsT](Opening):
         except InvalidDocument as error:
             signals.pass_on()
             raise errors.InvalidConfig(f"{error}{hint}") from None
-        if self._into is dict and binding.unresolved:
+        if self._into is dict and Unfilled in map(type, properties.values()):
             binding = replace(binding, settings=guarded(binding.settings))
         revision = max((kv.mod_revision for kv in kvs), default=0)
         documents = frozenset(each.place.key for each in merged.sources)
         keys = [(kv.key, kv.value, kv.mod_revision) for kv in kvs]
         report = report_of(self._request, keys, documents).encode()
-        return _Loaded(guarded(properties), binding, revision, documents, report)
+        opened = frozenset(name for name, each in merged.winners.items() if merged.has_opened(each))
+        return _Loaded(guarded(properties), binding, revision, documents, report, opened)
 
     def _describe_absence(self) -> str:
         """Returns the hint for a program whose application has no document that applies."""
@@ -346,6 +369,8 @@ class LiveConfig[SettingsT](Opening):
 
     def _load(self, kvs: Sequence[KeyValue], *, from_file: bool = False) -> None:
         """Replaces the current settings by the settings in these documents. Raises InvalidConfig."""
+        if not from_file:
+            self._newest = kvs
         self._loaded = loaded = io.run_slow(lambda: self._read(kvs))
         # Writing the file's own settings back would make them look new, and might replace those of another program.
         if self._saver is not None and not from_file:

@@ -18,6 +18,7 @@ from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.rollouts import NEXT, read_next
 from coordinator_common.configuration.scalars import is_ambiguous, read_integer
 from coordinator_common.configuration.schemas.shapes import shape_of_schema
+from coordinator_common.configuration.sealed import is_sealed
 from coordinator_common.configuration.sources import Source
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.configuration.values import Leaf, budgeted
@@ -119,7 +120,7 @@ def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
 def _faults(
     validator: jsonschema_rs.Validator, document: Any
 ) -> list[jsonschema_rs.ValidationError]:
-    """Returns the validation errors. Ignores values with `${…}` placeholders, which programs resolve only later."""
+    """Returns the validation errors. Ignores sealed values and `${…}` placeholders, which only programs resolve."""
     faults = validator.iter_errors(document)
     return [fault for fault in faults if _cure(document, fault, convert=False) is None]
 
@@ -133,7 +134,7 @@ def _cure(
     """
     spend(4 + len(path := fault.instance_path))
     if isinstance(found := _find(document, path), str):
-        if "${" in found:
+        if "${" in found or is_sealed(found):
             return []
         return [path] if convert and not isinstance(_meaning(found), str) else None
     # The error of `anyOf` or `oneOf` has the path of the section, and holds the errors of each alternative. All errors

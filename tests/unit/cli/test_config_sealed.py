@@ -1,0 +1,302 @@
+"""Sealed values, from `config keygen` and `config set --sealed` to the programs that open them, and `config reseal`."""
+
+import base64
+import json
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+import pydantic
+import pytest
+from click.testing import CliRunner
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+from coordctl import config_sealing
+from coordctl.commands import root
+from coordctl.spring_ciphers import OldKeys
+from coordinator_client import InvalidArgument, InvalidConfig
+from coordinator_client._sync.settings import live_config
+from coordinator_common.configuration import sealing
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.rollouts import NextVersion
+from coordinator_common.configuration.schemas.checks import Unfit, check
+from coordinator_common.configuration.sealed import PREFIX, CannotOpen
+from coordinator_common.configuration.sources import Request, find_sources
+from tests.support.waiting import wait_until
+from tests.unit.cli.live import WAIT_S
+
+DEFAULT, SHARED = "/config/shop/default.yaml", "/config/application/default.yaml"
+SECRET = "Tr0ub4dor-${é}"
+ROTATE = "config", "reseal", "shop", "--old-key", "shop.key", "--public-key", "new.pub"
+
+
+@pytest.fixture(scope="module")
+def keys(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("keys")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(config_sealing, "KEY_BITS", sealing.BITS_MIN)
+        for name in ("shop", "new"):
+            done = CliRunner().invoke(root, ["config", "keygen", str(folder / name)])
+            assert done.exit_code == 0, done.output
+    return folder
+
+
+@pytest.fixture(autouse=True)
+def in_a_folder_with_keys(keys, tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(keys, tmp_path / "keys"))
+
+
+def sealed(text=SECRET, key="shop"):
+    return sealing.seal(text, sealing.read_public_key(Path(f"{key}.pub")))
+
+
+def store(live, name, secret, code=0):
+    options = "--sealed", "--public-key", "shop.pub"
+    return live.run("config", "set", "shop", name, *options, input=secret, code=code)
+
+
+def change(live, config, key, text):
+    assert config.wait_for_revision(live.client.put(key, text).revision, WAIT_S)
+
+
+def append_new_key():
+    Path("shop.key").write_text(Path("shop.key").read_text() + Path("new.key").read_text())
+
+
+def test_keys_are_private_and_are_neither_overwritten_nor_pushed(live, monkeypatch):
+    monkeypatch.setattr(config_sealing, "KEY_BITS", sealing.BITS_MIN)
+    for extension in ("key", "p12", "properties"):
+        assert Path(f"shop.{extension}").stat().st_mode & 0o077 == 0
+    Path("other.properties").symlink_to("nowhere")
+    before = sorted(Path().iterdir())
+    assert "other.properties" in live.run("config", "keygen", "other", code=2).stderr
+    assert sorted(Path().iterdir()) == before
+    assert "key store" in live.run("config", "push", ".", "--exclude", "other*", code=2).stderr
+    assert not live.values("/config/")
+
+
+def test_only_a_program_with_the_key_reads_it(live):
+    live.client.put(SHARED, "url: pg://shop:${password}@db")
+    store(live, "password", SECRET + "\n")
+    with live.client.config("shop", key_file="shop.key", strict=True) as config:
+        assert config.current == {"password": SECRET, "url": f"pg://shop:{SECRET}@db"}
+    with pytest.raises(InvalidConfig, match="password: the value is sealed"):
+        live.client.config("shop").open()
+    with pytest.raises(InvalidConfig, match=r"password: no key in new\.key opens"):
+        live.client.config("shop", key_file="new.key").open()
+    with live.client.config("shop", keep_sealed=True) as config:
+        assert config.current["password"] in live.client.get(DEFAULT).text
+        assert config.current["password"].startswith(PREFIX)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("format", ["yaml", "json", "toml", "properties", "env"])
+def test_each_format_is_sealed_pulled_pushed_and_resealed(live, format):
+    live.client.put(f"/config/shop/default.{format}", "{}" if format == "json" else "")
+    store(live, "password", SECRET)
+    live.run("config", "pull", "git")
+    live.client.delete("/config/", prefix=True)
+    live.run("config", "push", "git")
+    live.run(*ROTATE)
+    with live.client.config("shop", key_file="new.key") as config:
+        assert config.current == {"password": SECRET}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("given", "secret"),
+    [
+        (b"\xef\xbb\xbf a b \r\n", " a b "),
+        ("é\r\n".encode("utf-16"), "é"),
+        (b"one\r\ntwo\n", "one\r\ntwo\n"),
+    ],
+)
+def test_a_secret_is_read_as_people_save_it(live, given, secret):
+    for name in ("shop.pub", "shop.key"):
+        Path(name).write_text(Path(name).read_text(), "utf-8-sig", newline="\r\n")
+    store(live, "a", given)
+    with live.client.config("shop", key_file="shop.key") as config:
+        assert config.current == {"a": secret}
+
+
+def test_a_program_needs_no_key_for_values_that_it_does_not_use(live):
+    @dataclass
+    class Port:
+        port: int
+
+    @dataclass
+    class Url:
+        url: str
+
+    live.client.put(SHARED, f"db: {{password: '{sealed()}'}}\nurl: pg://${{db.password}}@db")
+    live.client.put(DEFAULT, "port: 80")
+    with live.client.config("shop", into=Port, strict=True) as config:
+        assert config.current == Port(80)
+    with live.client.config("shop", strict=True) as config:
+        assert config.current["port"] == 80
+        with pytest.raises(InvalidConfig, match=r"db\.password: the value is sealed"):
+            config.current["db"].get("password")
+        with pytest.raises(InvalidConfig, match="url: the value is sealed"):
+            config.properties["url"]
+    with pytest.raises(InvalidConfig, match="url: the value is sealed"):
+        live.client.config("shop", into=Url).open()
+
+
+def test_sealing_a_shared_value_neither_stops_updates_nor_takes_it_away(live):
+    live.client.put(SHARED, "password: clear")
+    with live.client.config("shop") as config:
+        change(live, config, SHARED, f"password: '{sealed()}'")
+        change(live, config, DEFAULT, "port: 80")
+        assert (config.current, config.error) == ({"password": "clear", "port": 80}, None)
+
+
+@pytest.mark.parametrize("key", [DEFAULT, SHARED])
+def test_a_running_program_keeps_its_settings_until_it_gets_the_key(live, monkeypatch, key):
+    monkeypatch.setattr(live_config, "KEY_CHECK_S", 0.01)
+    live.client.put(key, f"user: a\npassword: '{sealed('first')}'")
+    with live.client.config("shop", key_file="shop.key") as config:
+        change(live, config, key, f"user: b\npassword: '{sealed('second', 'new')}'")
+        assert config.current == {"user": "a", "password": "first"}
+        assert "password: no key" in str(config.error)
+        append_new_key()
+        wait_until(lambda: config.error is None, WAIT_S)
+        assert config.current == {"user": "b", "password": "second"}
+
+
+def test_no_message_has_the_secret(live):
+    @dataclass
+    class Picky:
+        password: str
+
+        def __post_init__(self):
+            raise ValueError(f"Expected `x`, but it begins with {self.password[:9]}")
+
+    class Model(pydantic.BaseModel):
+        url: str
+
+        @pydantic.field_validator("url")
+        @classmethod
+        def refuse(cls, value):
+            raise ValueError(value[4:])
+
+    live.client.put(DEFAULT, "password: old\nurl: pg://${password}@db")
+    done = store(live, "password", "TR0UB4DOR")
+    assert "TR0UB4DOR" not in done.output and "stays in history" in done.stderr
+    for into, more in ((Picky, ""), (Model, ""), (dict, "b: ${${password}}")):
+        live.client.put(SHARED, more)
+        with pytest.raises(InvalidConfig, match="sealed value") as caught:
+            live.client.config("shop", into=into, key_file="shop.key").open()
+        assert "TR0UB4DOR" not in str(caught.value)
+    assert "now stored in clear" in live.run("config", "set", "shop", "password=a").stderr
+
+
+def test_a_sealed_number_passes_a_schema_and_gets_its_type(live):
+    @dataclass
+    class Pin:
+        pin: int
+
+    live.client.put(DEFAULT, "pin: 1")
+    store(live, "pin", "4711")
+    schema = b'{"properties": {"pin": {"anyOf": [{"type": "integer"}, {"type": "null"}]}}}'
+    check(DEFAULT.encode(), live.client.get(DEFAULT).value, schema)
+    with pytest.raises(Unfit):
+        check(DEFAULT.encode(), b"pin: text", schema)
+    with live.client.config("shop", into=Pin, key_file="shop.key") as config:
+        assert config.current == Pin(4711)
+
+
+def test_placeholders_never_bury_cipher_text():
+    value = sealed()
+    text = f"a: '{value}'\ncopy: ${{a}}\nurl: x/${{copy}}\ndefault: ${{NO:{value}}}\nvariable: x/${{A}}"
+    sources = find_sources([(DEFAULT.encode(), text.encode())], Request(("shop",)))
+    wanted = {"a": value, "copy": value, "url": "x/${copy}", "default": value, "variable": "x/${A}"}
+    assert Merged(sources, {"A": value}).properties == wanted
+    opened = Merged(sources, {"A": value}, opener=sealing.KeyFile("shop.key").open).properties
+    assert [*opened.values()] == [SECRET, SECRET, f"x/{SECRET}", SECRET, f"x/{SECRET}"]
+
+
+def test_mistakes_store_nothing(live):
+    too_long = "x" * (config_sealing.SECRET_SIZE_BYTES_MAX + 1)
+    for secret in ("", "\n", sealed(), b"\xff", too_long):
+        store(live, "a", secret, code=2)
+    Path("both.pub").write_text(Path("shop.pub").read_text() + Path("new.pub").read_text())
+    for words in (
+        "a --sealed",
+        "a --sealed --public-key shop.key",
+        "a --sealed --public-key both.pub",
+        "a --sealed --public-key shop.pub --json",
+        "a=hunter2 --public-key shop.pub",
+        "a=hunter2 --sealed --public-key shop.pub",
+        "a hunter2 --sealed --public-key shop.pub",
+    ):
+        done = live.run("config", "set", "shop", *words.split(), input="b", code=2)
+        assert "hunter2" not in done.output
+    assert not live.values("/config/")
+    store(live, "a", "b")
+    for file in ("shop.pub", "shop.p12", "missing", b"shop.key", Path("shop.key").read_text()):
+        with pytest.raises(InvalidArgument, match="key_file") as caught:
+            live.client.config("shop", key_file=file)
+        assert "BEGIN" not in str(caught.value)
+    with pytest.raises(InvalidArgument, match="either"):
+        live.client.config("shop", key_file="shop.key", keep_sealed=True)
+
+
+def test_every_damage_is_noticed():
+    keys, data = sealing.KeyFile("shop.key"), base64.b64decode(sealed().removeprefix(PREFIX))
+    for at in range(len(data)):
+        for damaged in (data[:at], data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]):
+            with pytest.raises(CannotOpen):
+                keys.open(PREFIX + base64.b64encode(damaged).decode())
+
+
+def test_a_wrong_passphrase_with_a_valid_padding_opens_nothing():
+    """Among so many values, about twenty have a valid padding."""
+    keys = OldKeys([], "wrong", "deadbeef")
+    for number in range(5000):
+        start = number.to_bytes(16)
+        cipher = Cipher(algorithms.AES(bytes(32)), modes.CBC(start)).encryptor()
+        assert keys.open(PREFIX + (start + cipher.update(b"password" + b"\x08" * 8)).hex()) is None
+
+
+def test_resealing_changes_only_cipher_text_everywhere_in_one_revision(live):
+    def texts(value):
+        document = f"# kept\r\na: '{value}' # too\r\n---\r\nb: ${{NO:{value}}}\r\n"
+        escaped = value.replace("=", r"\=")
+        return {
+            DEFAULT: document.encode("utf-16"),
+            DEFAULT + "+next": NextVersion(document, 10.0, {"zone": "a"}).encode(),
+            "/config/shop/prod@next.properties": f"a={escaped}".encode(),
+            "/config/shop/prod.json": json.dumps({"a": [value]}).replace("/", r"\/").encode(),
+            "/config/shop/prod/c": value.encode(),
+        }
+
+    for key, content in (before := texts(sealed("ab"))).items():
+        live.client.put(key, content)
+    plan = live.json(*ROTATE, "--dry-run")
+    assert [each["state"] for each in plan["values"]] == ["can be resealed"] * 7
+    assert live.values("/config/") == before
+    revision = live.json(*ROTATE)["revision"]
+    new = live.client.get("/config/shop/prod/c").text
+    assert sealing.KeyFile("new.key").open(new) == "ab"
+    for key, content in texts(new).items():
+        kv = live.client.get(key)
+        assert kv.mod_revision == revision
+        assert kv.value == content.replace(rb"\=", b"=").replace(rb"\/", b"/")
+    assert live.json(*ROTATE, "--old-key", "new.key")["revision"] is None
+
+
+def test_resealing_says_what_is_left(live):
+    live.client.put(DEFAULT, f"mine: '{sealed()}'\nother: '{PREFIX}AAAA'")
+    live.client.put("/config/shop/prod.yaml", f"a: '{sealed()}'")
+    live.client.put("/config/shop/default/files/a.conf", sealed())
+    live.client.put("/config/shop/broken.yaml", f"a: {sealed()}")
+    before = live.values("/config/")
+    done = live.run(*ROTATE, code=1)
+    assert "3 of 5" in done.stderr and "Tr0ub4dor" not in done.output
+    assert live.values("/config/") == before
+    live.run(*ROTATE, "--profile", "misspelt", code=2)
+    live.run(*ROTATE, "--profile", "prod", "--label", "main")
+    found = live.json(*ROTATE, "--partial", "--profile", "default", code=1)["values"]
+    states = {each["name"]: each["state"].partition(":")[0] for each in found}
+    assert states == {"mine": "resealed", "other": "left", "": "left"}
+    assert live.values("/config/")[DEFAULT] != before[DEFAULT]
