@@ -1,4 +1,4 @@
-# Three nodes on one machine, with mutual TLS and authentication. See docs/operate/containers.md.
+# Three nodes on one machine, with TLS and authentication. See docs/operate/containers.md.
 name: coordinator
 
 x-container: &container

@@ -21,7 +21,7 @@ def without_details(vitals: Vitals, user: str) -> Vitals:
     """Returns a member's health data with key names and the texts of backup and reload errors hidden.
 
     The error texts are hidden because they may contain file names. Of the tight limits, only those of `user` and of the
-    whole cluster remain.
+    whole cluster remain, and of the clients' certificates only those of `user`.
     """
     hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
     skipped = tuple(replace(each, key="", reason="") for each in vitals.skipped_keys[:1])
@@ -35,6 +35,8 @@ def without_details(vitals: Vitals, user: str) -> Vitals:
     vitals = replace(
         vitals, certificates=files, large_ranges=hidden, skipped_keys=skipped, tight_limits=own
     )
+    shown = tuple(each for each in vitals.client_certificates if each.user == user)
+    vitals = replace(vitals, client_certificates=shown)
     if vitals.backups is None or not vitals.backups.error:
         return vitals
     return replace(vitals, backups=replace(vitals.backups, error="its log says why"))

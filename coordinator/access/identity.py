@@ -12,12 +12,11 @@ from coordinator.access.tokens import TokenVerifier
 from coordinator.audit.entries import DENIED, LOGIN, Event, host_of, short
 from coordinator.audit.log import Record
 from coordinator.certificates.issue_time import issued_ms
-from coordinator.certificates.names import members_in
+from coordinator.certificates.names import user_in
 from coordinator.errors import RequestError, Status
 from coordinator.net.rpc import Call
 from coordinator.node.interface import Node
 from coordinator.state.accounts import ROOT
-from coordinator_common.sign_on import is_signed_on
 
 ROOT_CERTIFICATES_MAX = 1_000
 """The maximum number of root's certificates that are remembered, so that the audit log records each only once."""
@@ -175,19 +174,3 @@ def token_of(call: Call) -> str | None:
         if token := metadata.get(key):
             return token.removeprefix("Bearer ")
     return None
-
-
-def user_in(certificate: Mapping[str, Any]) -> str:
-    """Returns the user that a client's certificate names, or an empty string if it names no user.
-
-    `certificate` has the format of the `ssl` module. The user is its common name. If there are several common names,
-    the last and most specific one counts, as in etcd. A node's certificate never names a user, even if a user has the
-    same name.
-    """
-    if members_in(certificate):
-        return ""
-    attributes = dict(each for names in certificate.get("subject", ()) for each in names)
-    name = str(attributes.get("commonName", ""))
-    # Names that contain NUL are reserved for the members' internal work. A certificate must not outlast the
-    # short login of a user of single sign-on.
-    return "" if "\0" in name or is_signed_on(name) else name

@@ -7,10 +7,12 @@ hosts in each other's certificates: an address may change, or belong to another 
 
 import ipaddress
 import re
+from collections.abc import Mapping
 from typing import Any
 
 from coordinator.naming import NAME_PATTERN
 from coordinator_common.addresses import name_for_tls
+from coordinator_common.sign_on import is_signed_on
 
 MEMBER_URI = "coordinator://member/"
 
@@ -31,6 +33,22 @@ def members_in(certificate: Any) -> tuple[str, ...]:
     found = (certificate or {}).get("subjectAltName", ())
     names = (value.removeprefix(MEMBER_URI) for kind, value in found if _is_member(kind, value))
     return tuple(name for name in names if NAME_PATTERN.fullmatch(name))
+
+
+def user_in(certificate: Mapping[str, Any]) -> str:
+    """Returns the user that a client's certificate names, or an empty string if it names no user.
+
+    `certificate` has the format of the `ssl` module. The user is its common name. If there are several common names,
+    the last and most specific one counts, as in etcd. A node's certificate never names a user, even if a user has the
+    same name.
+    """
+    if members_in(certificate):
+        return ""
+    attributes = dict(each for names in certificate.get("subject", ()) for each in names)
+    name = str(attributes.get("commonName", ""))
+    # Names that contain NUL are reserved for the members' internal work. A certificate must not outlast the
+    # short login of a user of single sign-on.
+    return "" if "\0" in name or is_signed_on(name) else name
 
 
 def _is_member(kind: str, value: str) -> bool:

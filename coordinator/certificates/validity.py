@@ -158,9 +158,13 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     return False
 
 
+def warning_time_s(begins_s: float, expires_s: float) -> float:
+    """Returns when a certificate with this validity is due for renewal."""
+    return expires_s - min(WARN_S_MAX, WARN_SHARE * (expires_s - begins_s))
+
+
 def _times(certificate: Certificate) -> tuple[float, float]:
-    begins_s, expires_s = certificate.begins_s, certificate.expires_s
-    return expires_s, expires_s - min(WARN_S_MAX, WARN_SHARE * (expires_s - begins_s))
+    return certificate.expires_s, warning_time_s(certificate.begins_s, certificate.expires_s)
 
 
 def _names(certificate: Certificate, host: str) -> bool:

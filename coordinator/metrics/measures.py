@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
 from coordinator_common.diagnosis.facts import (
     Certificate,
+    ClientCertificate,
     LargeRange,
     Postponement,
     SkippedKey,
@@ -159,6 +160,8 @@ class Measures:
         """How late the event loop runs a timer. All other work of this node is delayed by as much."""
         self.certificates: Callable[[], Sequence[Certificate]] = tuple
         """Returns a description of each certificate file in use. There are none without TLS."""
+        self.client_certificates: Callable[[], Sequence[ClientCertificate]] = tuple
+        """Returns the certificates that clients have lately used with this node."""
         self.revocations_revision: Callable[[], int] = int
         """Returns the revision up to which this node enforces all certificate revocations."""
         self.lookup_fault: Callable[[], str] = str

@@ -250,6 +250,7 @@ class Acceptor:
             transport.is_refused = lambda tls: (
                 encryption.version != version and encryption.refuses(tls)
             )
+            transport.on_connection = encryption.in_use.connected
             # Check the certificate right after the last handshake step, so that the scheduler accounts for the time.
             if encryption.refuses(transport, new=True, host=host):
                 raise ConnectionRefusedError

@@ -16,6 +16,7 @@ from coordinator.certificates.admission import UNKNOWN, UNREADABLE, Revoked
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
+from coordinator.certificates.in_use import CertificatesInUse
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import Validity
 from coordinator.limit_log import address_of, report_refused_handshake
@@ -71,6 +72,8 @@ class Encryption:
         self.revoked.on_change(self._refusals.clear)
         self._admitted: OrderedDict[int, None] = OrderedDict()
         """Hashes of the connections of grpcio's server that have made a call, least recently used first."""
+        self.in_use = CertificatesInUse()
+        """The certificates of clients, on all ports."""
         files = certificate, key, client_authorities
         make = partial(_make_contexts, certificate_optional=certificate_optional)
         self._current = Renewable(files, make, ("server",), self.revoked, host)
@@ -133,6 +136,10 @@ class Encryption:
         if reason and (resumed or not verified):
             report_refused_handshake(split_port(peer)[0], reason)
             return reason
+        for own in parse_pem(pem)[:1] if new else ():
+            # That server does not report when a connection ends, so it counts as a short one.
+            if own.name:
+                self.in_use.opened(own.name, own.begins_s, own.expires_s)()
         self._admitted[connection] = None
         self._admitted.move_to_end(connection)
         if len(self._admitted) > CONNECTIONS_REMEMBERED_MAX:

@@ -50,12 +50,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         "_close_timer",
         "_ended",
         "_incoming",
+        "_on_loss",
         "_outgoing",
         "_paused",
         "_protocol",
         "_tcp",
         "_tls",
         "is_refused",
+        "on_connection",
     )
 
     def __init__(self, context: ssl.SSLContext, protocol: asyncio.Protocol) -> None:
@@ -65,6 +67,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._tcp: asyncio.Transport
         self.is_refused: Callable[[TlsTransport], bool] | None = None
         """A final check that runs when the socket is connected. If it returns True, the protocol gets no input."""
+        self.on_connection: Callable[[Any], Callable[[], None] | None] | None = None
+        """Gets the client's certificate when the socket is connected. Its result is called when the connection ends."""
+        self._on_loss: Callable[[], None] | None = None
         self._certificate: object = None
         self._paused = False
         self._ended = False
@@ -123,6 +128,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._protocol.connection_made(self)
         if is_refused is not None and is_refused(self):
             self.abort()
+        elif self.on_connection is not None:
+            self._on_loss = self.on_connection(self._certificate)
         self._deliver_soon()
 
     def data_received(self, data: bytes) -> None:
@@ -195,6 +202,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self._close_timer is not None:
             self._close_timer.cancel()
+        on_loss, self._on_loss = self._on_loss, None
+        if on_loss is not None:
+            on_loss()
         protocol, self._protocol = self._protocol, _NOBODY
         protocol.connection_lost(exc)
 

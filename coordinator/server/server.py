@@ -233,6 +233,8 @@ class Server:
         self._audit = AuditLog(Path(log_file), limits, self.node.clock.now_ms)
         self._encryption = encryption_of(settings, split_address(advertised)[0], revoked)
         self._measures.certificates = partial(certificates_of, self._encryption, peer_tls)
+        if self._encryption is not None:
+            self._measures.client_certificates = self._encryption.in_use.all
         self._measures.listens_elsewhere = lambda: (
             settings.peer_address if self._engine.astray else ""
         )

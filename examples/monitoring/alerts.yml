@@ -198,6 +198,15 @@ groups:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} has less than a day left: then new connections fail"
           runbook: docs/operate/monitoring.md#alerts-on-machines
 
+      - alert: CoordinatorClientCertificatesEnd
+        expr: max by (job, name) (coordinator_client_certificates_ending) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} or more certificates of {{ or $labels.name "users that `coordctl doctor` names" }} end soon: renew them
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+
       - alert: CoordinatorCertificateReloadFails
         expr: coordinator_certificate_reload_failing == 1
         for: 5m

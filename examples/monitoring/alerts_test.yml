@@ -465,6 +465,30 @@ tests:
               summary: "a can't take backups: `coordctl doctor` says why"
               runbook: docs/operate/monitoring.md#alerts-on-machines
 
+  - name: CoordinatorClientCertificatesEnd
+    interval: 1m
+    # Both nodes see the same certificates. Those of shop are renewed after 20 minutes.
+    input_series:
+      - {series: 'coordinator_client_certificates_ending{job="coordinator", instance="a"}', values: 2x30}
+      - {series: 'coordinator_client_certificates_ending{job="coordinator", instance="b"}', values: 0x30}
+      - {series: 'coordinator_client_certificates_ending{job="coordinator", instance="a", name="shop"}', values: 1x20 stale}
+      - {series: 'coordinator_client_certificates_ending{job="coordinator", instance="b", name="shop"}', values: 1x20 stale}
+    alert_rule_test:
+      - {alertname: CoordinatorClientCertificatesEnd, eval_time: 14m}
+      - alertname: CoordinatorClientCertificatesEnd
+        eval_time: 15m
+        exp_alerts:
+          - &unnamed_certificates
+            exp_labels: {severity: warning, job: coordinator}
+            exp_annotations:
+              summary: "2 or more certificates of users that `coordctl doctor` names end soon: renew them"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+          - exp_labels: {severity: warning, job: coordinator, name: shop}
+            exp_annotations:
+              summary: "1 or more certificates of shop end soon: renew them"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+      - {alertname: CoordinatorClientCertificatesEnd, eval_time: 22m, exp_alerts: [*unnamed_certificates]}
+
   - name: CoordinatorCertificateReloadFails
     interval: 1m
     # On b, the key arrived a moment after the certificate.

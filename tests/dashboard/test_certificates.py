@@ -3,6 +3,7 @@
 import pytest
 
 from tests.clients.xds.programs import Programs, bootstrap
+from tests.cluster.from_init import from_init
 from tests.cluster.proxies import proxy, tls_edits
 from tests.cluster.secured import OPTIONAL, PASSWORD, secured
 from tests.dashboard.conftest import log_in, visit_with_tls
@@ -84,3 +85,37 @@ def test_one_cluster_serves_a_certificate_a_password_and_a_token(browser, tmp_pa
             page.get_by_role("button", name="Drain one").click()
             page.get_by_role("dialog").get_by_role("button", name="Drain").click()
             caller.reaches("two")
+
+
+def test_after_init_a_person_needs_no_certificate_and_changes_her_password(browser, tmp_path):
+    with (
+        from_init(tmp_path, limits_logins_per_s_max=1000) as cluster,
+        cluster.connect() as root,
+        visit_with_tls(browser, cluster.endpoints[0]) as page,
+        visit_with_tls(browser, cluster.endpoints[1]) as elsewhere,
+    ):
+        cluster.add_user("ann", "--app shop")
+        root.change_password("ann", "first")
+        for each in page, elsewhere:
+            each.goto("/#/services/shop")
+            log_in(each, "ann", "first")
+            each.locator(".user").get_by_text("ann").wait_for()
+        second_tab = page.context.new_page()
+        second_tab.goto("/#/services/shop")
+        second_tab.locator(".user").get_by_text("ann").wait_for()
+
+        page.get_by_role("button", name="Password").click()
+        dialog = page.get_by_role("dialog")
+        for label in ("Old password", "New password", "The same again"):
+            dialog.get_by_label(label).fill("mine")
+        dialog.get_by_role("button", name="Change").click()
+        dialog.get_by_text("the old password is wrong").wait_for()
+        dialog.get_by_label("Old password").fill("first")
+        dialog.get_by_role("button", name="Change").click()
+        page.get_by_text("The password is changed.").wait_for()
+
+        with root.register("shop", "10.0.0.7", 80, ttl_s=60):
+            for each in page, second_tab:
+                each.get_by_text("10.0.0.7:80").wait_for()
+            log_in(elsewhere, "ann", "mine")
+            elsewhere.get_by_text("10.0.0.7:80").wait_for()

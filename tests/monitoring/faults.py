@@ -14,9 +14,12 @@ from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
+from click.testing import CliRunner
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
+from coordinator.cli import main as coordinator
+from coordinator.tools.certs import authority
 from coordinator_client import TtlCheck, connect, errors
 from tests.cluster.registrants import HOST
 from tests.monitoring.rules import PANELS
@@ -169,6 +172,20 @@ def a_renewal_is_late_and_botched(site: Site) -> None:
     file.write_bytes(sound[:100])
     site.expect("CertificateReloadFails")
     file.write_bytes(sound)
+
+
+@raises("ClientCertificatesEnd")
+def a_program_has_an_old_certificate(site: Site) -> None:
+    cluster = site.cluster
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(authority, "now", lambda: datetime.now(UTC) - timedelta(days=360))
+        cluster.add_user("forgotten")
+    with connect(cluster.endpoints[0], tls=cluster.tls("forgotten"), timeout_s=60) as program:
+        program.auth_status()
+        site.expect("ClientCertificatesEnd")
+    CliRunner().invoke(coordinator, ["certs", "renew", str(cluster.admin), "forgotten"])
+    with connect(cluster.endpoints[0], tls=cluster.tls("forgotten"), timeout_s=60) as program:
+        program.auth_status()
 
 
 @raises("BackupOld BackupFails")

@@ -11,7 +11,7 @@ from tests.ordinary_day.production import coordinator
 
 @event(MACHINE)
 async def a_name_passes_to_a_new_user(day: Day, random: Random) -> None:
-    """The new user's certificate works at once, and a backup does not end its login."""
+    """The new user's certificate works at once, and neither a backup nor its own new password logs it out."""
     production, root = day.production, day.production.clients["root"]
     name, admin = f"intern-{random.getrandbits(32)}", production.setup / "admin"
     await root.add_user(name)
@@ -29,6 +29,12 @@ async def a_name_passes_to_a_new_user(day: Day, random: Random) -> None:
         ) as client:
             user = (await client.auth_status()).user
         day.judge.require(user == name, f"{name} was taken for {user!r}")
+    async with aio.connect(
+        production.endpoints, tls=own, user=name, password="secret", timeout_s=SETTLE_S
+    ) as client:
+        await root.grant_role(name, "root")
+        await client.change_password(name, "another")
+        day.judge.require((await client.auth_status()).user == name, "a new password logged out")
     await root.delete_user(name)
     for file in admin.glob(f"user-{name}.*"):
         file.unlink()

@@ -68,7 +68,7 @@ PACKAGES = {
         "consensus.interface work",
         "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
         "coordinator_common.diagnosis.troubles coordinator_common.key_ttl coordinator_common.session_marks "
-        "coordinator_common.lock_keys coordinator_common.refusals",
+        "coordinator_common.lock_keys coordinator_common.refusals coordinator_common.diagnosis.client_certificates",
     ),
     "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
@@ -148,7 +148,7 @@ PACKAGES = {
     ),
     "gateways.consul.acl": allow(
         "access.account_changes access.api_tokens access.identity access.tokens audit.entries gateways.consul "
-        f"access.replacements access.sign_on net.outbound.tls state.consul.sessions {GATEWAY}",
+        f"access.replacements access.sign_on certificates.names net.outbound.tls state.consul.sessions {GATEWAY}",
         "aiohttp msgspec structlog coordinator_common.purposes coordinator_client.errors",
     ),
     "gateways.consul.saved_state": allow(
@@ -219,8 +219,8 @@ PACKAGES = {
     ),
     "features.decisions": allow(f"audit.entries {GATEWAY}", "msgspec"),
     "features.doctor": allow(
-        f"net.outbound.resolver features.configuration.overview features.decisions {GATEWAY}",
-        "msgspec coordinator_common.diagnosis coordinator_common.configuration.keys",
+        f"net.outbound.resolver features.configuration.overview features.decisions features.quotas {GATEWAY}",
+        "msgspec prometheus_client coordinator_common.diagnosis coordinator_common.configuration.keys",
     ),
     "features.backups": allow(
         f"consensus.disk consensus.snapshots metrics.measures metrics.memory state.machine {GATEWAY}",
@@ -300,11 +300,12 @@ PACKAGES = {
         "click grpc psutil coordinator_client.pb coordinator_common.files.private coordinator_common.addresses "
         "coordinator_common.standard_streams coordinator_common.certificates.tls coordinator_common.empty_arguments",
     ),
+    "certificates.in_use": allow("certificates", "coordinator_common.diagnosis"),
     "certificates": allow(
         "errors naming",
         "cryptography msgspec structlog coordinator_common.files.private coordinator_common.certificates.revoked "
         "coordinator_common.certificates.chains coordinator_common.certificates.reloading "
-        "coordinator_common.certificates.x509",
+        "coordinator_common.certificates.x509 coordinator_common.sign_on",
     ),
     "naming": allow("", ""),
     "net.lookups": allow("naming", "coordinator_common.names"),

@@ -169,7 +169,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "memory_limit_bytes", "lookup_fault", "stamps_ahead_s", "large_ranges", "skipped_keys", "tight_limits")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "memory_limit_bytes", "lookup_fault", "stamps_ahead_s", "large_ranges", "skipped_keys", "tight_limits", "client_certificates")
         class SettingsEntry(_message.Message):
             __slots__ = ("key", "value")
             KEY_FIELD_NUMBER: _ClassVar[int]
@@ -202,6 +202,7 @@ class ExamineResponse(_message.Message):
         LARGE_RANGES_FIELD_NUMBER: _ClassVar[int]
         SKIPPED_KEYS_FIELD_NUMBER: _ClassVar[int]
         TIGHT_LIMITS_FIELD_NUMBER: _ClassVar[int]
+        CLIENT_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
         version: str
         format: int
         format_max: int
@@ -227,7 +228,25 @@ class ExamineResponse(_message.Message):
         large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
         skipped_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.SkippedKey]
         tight_limits: _containers.RepeatedCompositeFieldContainer[ExamineResponse.TightLimit]
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: _Optional[bool] = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ...) -> None: ...
+        client_certificates: _containers.RepeatedCompositeFieldContainer[ExamineResponse.ClientCertificate]
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: _Optional[bool] = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[ExamineResponse.ClientCertificate, _Mapping]]] = ...) -> None: ...
+    class ClientCertificate(_message.Message):
+        __slots__ = ("user", "expires_s", "due", "first_s", "connected_s", "idle_s", "pause_s")
+        USER_FIELD_NUMBER: _ClassVar[int]
+        EXPIRES_S_FIELD_NUMBER: _ClassVar[int]
+        DUE_FIELD_NUMBER: _ClassVar[int]
+        FIRST_S_FIELD_NUMBER: _ClassVar[int]
+        CONNECTED_S_FIELD_NUMBER: _ClassVar[int]
+        IDLE_S_FIELD_NUMBER: _ClassVar[int]
+        PAUSE_S_FIELD_NUMBER: _ClassVar[int]
+        user: str
+        expires_s: float
+        due: bool
+        first_s: float
+        connected_s: float
+        idle_s: float
+        pause_s: float
+        def __init__(self, user: _Optional[str] = ..., expires_s: _Optional[float] = ..., due: _Optional[bool] = ..., first_s: _Optional[float] = ..., connected_s: _Optional[float] = ..., idle_s: _Optional[float] = ..., pause_s: _Optional[float] = ...) -> None: ...
     class TightLimit(_message.Message):
         __slots__ = ("kind", "user", "prefix", "resource", "used", "limit", "refused_for_s")
         KIND_FIELD_NUMBER: _ClassVar[int]

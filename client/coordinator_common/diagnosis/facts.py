@@ -33,6 +33,18 @@ class Certificate(Struct, frozen=True, kw_only=True):
     reload_error: str = ""
 
 
+class ClientCertificate(Struct, frozen=True, kw_only=True):
+    """A certificate that a client has lately used with a member."""
+
+    user: str = ""
+    expires_s: Seconds = 0.0
+    due: bool = False
+    first_s: Seconds = 0.0
+    connected_s: Seconds = 0.0
+    idle_s: Seconds | None = None
+    pause_s: Seconds = 0.0
+
+
 class Backups(Struct, frozen=True, kw_only=True):
     """The scheduled backups of a member."""
 
@@ -116,6 +128,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     lookup_fault: str = ""
     memory_limit_bytes: Count = 0
     tight_limits: tuple[TightLimit, ...] = ()
+    client_certificates: tuple[ClientCertificate, ...] = ()
 
     @property
     def complete(self) -> bool:

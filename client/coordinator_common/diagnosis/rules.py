@@ -14,11 +14,12 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from coordinator_common.diagnosis import authorities, memory
+from coordinator_common.diagnosis import authorities, client_certificates, memory
 from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import (
     FULL_SHARE,
     Certificate,
+    ClientCertificate,
     Examination,
     ExaminedMember,
     TightLimit,
@@ -43,6 +44,7 @@ WEBHOOK_FAILING_S = 300.0
 """A failing webhook is an `info` for this long, as its receiver may just be restarting."""
 BACKUP_INTERVALS_MAX = 2
 POSTPONED_S_MAX = 2.0
+USERS_NAMED_MAX = 20
 CONNECTING_S = 10.0
 """How long a node may take after its start to connect to the others."""
 _IF_FROM_COMPANY = "If your company's authority issued the certificate, get the new one there."
@@ -686,6 +688,37 @@ def _certificates(case: _Case) -> _Found:
             )
 
 
+def _client_certificates(case: _Case) -> _Found:
+    """Warns if clients use certificates that are due for renewal. Only the role root learns of other users'."""
+    seen = [each for _, vitals in case.running for each in vitals.client_certificates]
+    now_s = max((vitals.time_s for _, vitals in case.running), default=0.0)
+    renew = "Run `coordinator certs renew DIR USER`, and restart each program that has the old certificate. "
+    if ending := client_certificates.ending(seen):
+        problem = f"Certificates in use end soon: {_ends(ending, now_s)}."
+        yield "warning", "", problem, renew + _IF_FROM_COMPANY
+    if short := client_certificates.never_renewed(seen, now_s):
+        problem = f"No renewal of these short-lived certificates has been seen yet: {_ends(short, now_s)}."
+        yield (
+            "info",
+            "",
+            problem,
+            "Check that they are renewed automatically, or no longer needed by then.",
+        )
+
+
+def _ends(certificates: Sequence[ClientCertificate], now_s: float) -> str:
+    """Names the users whose certificates expire first, with the time."""
+    left_s: dict[str, float] = {}
+    for each in sorted(certificates, key=lambda each: (each.expires_s, each.user)):
+        left_s.setdefault(each.user, each.expires_s - now_s)
+    named = [
+        f"{user!r} (in {_duration(left)})" if left > 0 else f"{user!r} (expired)"
+        for user, left in list(left_s.items())[:USERS_NAMED_MAX]
+    ]
+    further = len(left_s) - len(named)
+    return _listed([*named, f"at least {further} more users"] if further else named)
+
+
 def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
     if file.reload_error:
         yield (
@@ -1030,6 +1063,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "registries": _registries,
     "integrity": _integrity,
     "certificates": _certificates,
+    "client-certificates": _client_certificates,
     "authorities": _authorities,
     "settings": _settings,
     "clone": _clone,

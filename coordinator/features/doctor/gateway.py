@@ -10,6 +10,7 @@ from coordinator.features.configuration.overview import Overview
 from coordinator.features.decisions.endpoints import DecisionQuery, page_of
 from coordinator.features.decisions.records import Records
 from coordinator.features.doctor.addresses import AddressProbes
+from coordinator.features.doctor.client_certificates import ClientCertificateMetrics
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.json_api import JsonApi
@@ -23,10 +24,12 @@ from coordinator_common.diagnosis.rules import Diagnosis, diagnose
 
 
 def setup(host: Host) -> None:
-    """Registers the endpoint."""
+    """Registers the endpoint, and the metric about the certificates of clients."""
     probes, overview = AddressProbes(), Overview()
     records = host.shared(Records)
     host.on_stop(probes.stop)
+    host.metrics(certificates := ClientCertificateMetrics(host))
+    host.task("renewals of client certificates", certificates.follow_renewals)
 
     async def list_findings(call: HttpCall) -> Diagnosis:
         """Returns the problems of the cluster and what to do about them, as `coordctl doctor` does.

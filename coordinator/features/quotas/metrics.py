@@ -35,6 +35,13 @@ class _Use(NamedTuple):
         return (self.used or 0) / self.limit if self.limit else -1
 
 
+def nameable_users(node: UserNode, settings: QuotaSettings) -> set[str] | None:
+    """Returns the users that metrics may name. With None, they may name no prefix either."""
+    if node.state.accounts.enabled and not settings.metrics_name_quotas:
+        return None
+    return {quota.user for quota in node.quotas.visible()}
+
+
 class QuotaMetrics(Collector):
     """Collects the metrics about quotas.
 
@@ -63,14 +70,14 @@ class QuotaMetrics(Collector):
             "series for the resource `writes_per_s`.",
             labels=_LABELS,
         )
-        named = self._settings.metrics_name_quotas or not self._node.state.accounts.enabled
+        named = nameable_users(self._node, self._settings)
         quotas = self._quotas.visible()
         series: dict[tuple[str, str, str], list[_Use]] = defaultdict(list)
         for quota in quotas:
             kind, name = ("prefix", text_of(quota.prefix)) if quota.prefix else ("user", quota.user)
             for resource, limit in quota.limits.items():
                 use = _Use(limit, quota.used.get(resource))
-                series[kind, name if named else HIDDEN, resource].append(use)
+                series[kind, HIDDEN if named is None else name, resource].append(use)
         for owner, uses in series.items():
             # A sum would let a large, empty quota keep the alert on a full one from firing.
             fullest = max(uses, key=_Use.fullness)
@@ -78,7 +85,7 @@ class QuotaMetrics(Collector):
             if fullest.used is not None:
                 used.add_metric(owner, fullest.used)
         yield from (limits, used)
-        yield from self._tight_limits({quota.user for quota in quotas} if named else None)
+        yield from self._tight_limits(named)
         by_quotas, by_shares = self._quotas.refusals()
         refusals = CounterMetricFamily(
             "coordinator_quota_refusals",

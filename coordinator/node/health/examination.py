@@ -11,6 +11,7 @@ from coordinator.node.interface import MemberStatus, Node
 from coordinator.node.serving.clone import is_clone
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
+from coordinator_common.diagnosis.client_certificates import to_report
 from coordinator_common.diagnosis.facts import (
     Backups,
     Examination,
@@ -35,6 +36,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         disk_free_bytes=node.disk_free_bytes,
         disk_free_bytes_min=node.limits.disk_free_bytes_min,
         certificates=tuple(measures.certificates()),
+        client_certificates=to_report(measures.client_certificates()),
         backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
         postponements=tuple(measures.postponements()),
         large_ranges=tuple(measures.large_ranges()),

@@ -69,15 +69,16 @@ setup_dir = click.option(
     "added to every node's certificate. May be repeated.",
 )
 @click.option(
-    "--tls-client-cert-optional",
+    "--tls-client-cert-optional/--tls-client-cert-required",
     "certificate_optional",
-    is_flag=True,
-    help="Also let clients without a certificate log in, with a password or a token.",
+    default=True,
+    help="Let clients without a certificate log in with a password or a token, or refuse their connections.  "
+    "[default: optional]",
 )
 def init(
     hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...], certificate_optional: bool
 ) -> None:
-    """Prepares a cluster with mutual TLS and authentication, with a node on each HOST.
+    """Prepares a cluster with TLS and authentication, with a node on each HOST.
 
     Writes a folder for each machine, with that machine's certificate, settings and systemd unit. Another folder is
     written for the administrator. The command connects to no machine, overwrites nothing, and prints the remaining
@@ -116,14 +117,20 @@ def _dashboard_steps(admin: Path, machine: Machine, certificate_optional: bool) 
         shlex.quote(str(admin / name))
         for name in ("user-root.pem", "user-root.key", "user-root.p12", "ca.pem")
     )
-    lines = [
-        f"The dashboard is at https://{machine.address(CLIENT_PORT)}/. A browser gets in with a user's certificate:",
+    where = f"The dashboard is at https://{machine.address(CLIENT_PORT)}/."
+    if certificate_optional:
+        context = f"coordctl --context {shlex.quote(str(admin))}"
+        return [
+            f"{where} Import {authority} into the browser as an authority for websites,",
+            "and log in with a password. To add yourself as an administrator:",
+            f"  {context} user add NAME",
+            f"  {context} user grant NAME root",
+        ]
+    return [
+        f"{where} A browser gets in with a user's certificate:",
         f"  openssl pkcs12 -export -in {certificate} -inkey {key} -out {bundle}",
         f"Import {bundle} into the browser as your own certificate, and {authority} as an authority for websites.",
     ]
-    if certificate_optional:
-        lines.append("Without a certificate, log in as a user who has a password.")
-    return lines
 
 
 @click.group("setup", short_help="Resizes a cluster created by `coordinator init`.")

@@ -125,7 +125,7 @@ def write_folders(
     machines: Sequence[Machine],
     aliases: Sequence[str],
     *,
-    certificate_optional: bool = False,
+    certificate_optional: bool = True,
 ) -> None:
     """Creates `folder` atomically. Raises ConfigError.
 

@@ -22,9 +22,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from grpc.experimental.session_cache import ssl_session_cache_lru  # type: ignore[import-untyped]  # it has no stubs
 
 from coordinator import limit_log
-from coordinator.access.identity import user_in
 from coordinator.agent.nodes import Nodes
 from coordinator.certificates import admission, contents, contexts, revocation
+from coordinator.certificates.names import user_in
 from coordinator.certificates.validity import DAY_S, is_signed_by
 from coordinator.consensus.encryption import PeerTls
 from coordinator.net.encryption import Encryption

@@ -7,7 +7,7 @@ missing token. Other APIs still refuse callers without a token.
 from aiohttp import hdrs, web
 
 from coordinator.access import tokens
-from coordinator.access.identity import user_in
+from coordinator.certificates.names import user_in
 from coordinator.gateways.consul.calls import Call
 from coordinator.state.accounts import Accounts
 from coordinator.state.model import Access, ApiToken

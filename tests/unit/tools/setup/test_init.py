@@ -88,12 +88,17 @@ def test_a_machine_gets_secure_settings_and_only_its_own_key(setup, name, host, 
     assert len(rejoining.join_addresses) == 2 and address not in rejoining.join_addresses
 
 
-def test_client_certificates_are_optional_only_on_request(setup, tmp_path):
-    assert "optional" not in (setup / "n1/coordinator.toml").read_text()
-    init(tmp_path, "10.0.0.1", "10.0.0.2", "--tls-client-cert-optional")
+@pytest.mark.parametrize("options", [(), ("--tls-client-cert-optional",)])
+def test_people_need_no_certificate(tmp_path, options):
+    assert "user add NAME" in init(tmp_path, "10.0.0.1", "10.0.0.2", *options)
     for name in ("n1", "n2"):
         settings = load({}, {}, str(tmp_path / name / "coordinator.toml"), sections=SECTIONS)
         assert settings.tls_client_cert_optional and settings.auth_from_start
+
+
+def test_client_certificates_are_required_on_request(tmp_path):
+    assert "openssl pkcs12" in init(tmp_path, "10.0.0.1", "--tls-client-cert-required")
+    assert "optional" not in (tmp_path / "n1/coordinator.toml").read_text()
 
 
 @pytest.mark.parametrize(
@@ -204,8 +209,13 @@ def test_only_the_folder_of_one_machine_can_be_installed(setup):
         read_folder(setup / "n9")
 
 
-def test_init_says_how_a_browser_gets_into_the_dashboard(tmp_path):
-    said = init(tmp_path / "setup", "six.test", "10.0.0.2").partition("The dashboard is at ")[2]
+@pytest.mark.parametrize(
+    ("options", "files"),
+    [((), ()), (("--tls-client-cert-required",), ("user-root.pem", "user-root.key"))],
+)
+def test_init_says_how_a_browser_gets_into_the_dashboard(tmp_path, options, files):
+    output = init(tmp_path / "setup", "six.test", "10.0.0.2", *options)
+    said = output.partition("The dashboard is at ")[2]
     assert said.startswith("https://six.test:2379/")
-    for name in ("user-root.pem", "user-root.key", "ca.pem"):
+    for name in (*files, "ca.pem"):
         assert (file := tmp_path / "setup" / "admin" / name).exists() and str(file) in said
