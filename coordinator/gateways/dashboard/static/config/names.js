@@ -28,3 +28,11 @@ export const applicationOf = (key) => textOf(READ_BY_PROGRAMS.exec(textOfKey(key
 
 /** Returns the part of a key after the name of its application, such as `prod.yaml`. */
 export const fileOf = (key) => key.split("/").slice(3).join("/");
+
+/** Returns whether programs open sealed values in a key. They don't in a file, which they read as a whole. */
+export const isSealable = (key) =>
+  !!applicationOf(key) && !/^[^/]*(?:\/files\/|\+next$)/.test(fileOf(key));
+
+/** Returns the format of a document, or undefined for a key that has a single value. */
+export const formatOf = (key) =>
+  FORMATS.find((format) => !fileOf(key).includes("/") && key.endsWith(`.${format}`));

@@ -4,8 +4,9 @@
  */
 
 import { reportKeyChange } from "../config/effect.js";
-import { applicationOf } from "../config/names.js";
+import { applicationOf, isSealable } from "../config/names.js";
 import { showPreview } from "../config/preview.js";
+import { sealAt } from "../config/seal.js";
 import { changeButton } from "../controls.js";
 import { showGroups } from "../flags/groups.js";
 import { equal, fromHex, fromUtf8, toHex, toUtf8 } from "../lib/bytes.js";
@@ -13,6 +14,7 @@ import { merge } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
 import { newDrafts } from "../lib/drafts.js";
 import { faultIn, format, isJson, piecesOf } from "../lib/json.js";
+import { masked } from "../lib/secrets.js";
 import { hiddenIn, inLine, number, when } from "../lib/text.js";
 import { showChanges, showLine } from "./comparison.js";
 import { checkEntry, readEntry, writeEntry } from "./entry.js";
@@ -50,6 +52,8 @@ export class Editor {
     /** The result of the node's validation, or null until it arrives. */
     this.verdict = /** @type {import("./entry.js").Review | null} */ (null);
     this.busy = false;
+    /** The key with which a value of this document was last sealed, in PEM. */
+    this.publicKey = "";
     /** The pane sets these callbacks. `finish` ends the edit, and gets the new revision if the value was saved. */
     this.draw = () => {};
     this.finish = /** @type {(revision?: number) => void} */ (() => {});
@@ -86,6 +90,19 @@ export class Editor {
   close() {
     drafts.delete(this.key);
     this.finish();
+  }
+
+  /** @param {HTMLTextAreaElement} area */
+  async #seal(area) {
+    this.fault = "";
+    try {
+      const text = await sealAt(this.key, this.text, area.selectionStart, this);
+      // A redraw would not change a field that has got the focus back.
+      if (text !== null) area.value = this.text = text;
+    } catch (error) {
+      this.fault = /** @type {Error} */ (error).message;
+    }
+    this.draw();
   }
 
   async review() {
@@ -250,6 +267,16 @@ export class Editor {
             { type: "button", class: "link", onclick: () => change(format(this.text)) },
             "Format JSON",
           ),
+        !this.isHex &&
+          isSealable(this.key) &&
+          h(
+            "button",
+            {
+              type: "button",
+              onclick: (event) => this.#seal(event.target.form.querySelector("textarea")),
+            },
+            "Seal a value …",
+          ),
         h("button", { type: "button", onclick: () => this.close() }, "Cancel"),
         h(
           "button",
@@ -277,8 +304,8 @@ export class Editor {
       h("h2", null, refused ? "This can't be saved" : question),
       verdict?.fault && h("p", { class: "fault", role: "alert" }, inLine(verdict.fault)),
       verdict?.line && !this.isHex
-        ? showLine(this.text, verdict.line)
-        : showChanges(this.base?.bytes ?? NOTHING, this.bytes ?? NOTHING),
+        ? showLine(masked(this.key, this.text), verdict.line)
+        : showChanges(this.base?.bytes ?? NOTHING, this.bytes ?? NOTHING, this.key),
       verdict?.warnings.map((warning) =>
         h("p", { class: "warning-text" }, "Warning: ", inLine(warning)),
       ),
@@ -351,9 +378,9 @@ export class Editor {
                 when(theirs.time),
               ]
             : "deleted",
-          theirs && showChanges(before, theirs.bytes),
+          theirs && showChanges(before, theirs.bytes, this.key),
         ),
-        version("Mine", "not saved", showChanges(before, mine)),
+        version("Mine", "not saved", showChanges(before, mine, this.key)),
       ),
       h(
         "footer",
