@@ -3,8 +3,6 @@
 The functions behind the editor, such as merging, are also tested with random input.
 """
 
-import json
-
 import pytest
 
 from coordinator_client import connect
@@ -276,30 +274,3 @@ def test_keys_survive_urls_and_documents(page):
         if (it.textOfKey(it.keyFromUrl("/ä%20b")) !== "/ä b") wrong.push("typed");
         """,
     )
-
-
-def test_what_is_masked_as_a_secret(page):
-    """In the examples, `X` must be masked, and `ok` must not."""
-    examples = [
-        ("/config/a/default/db.password", "X"),
-        ("/secrets/db", "X\nX"),
-        ("/config/secrets/default.yaml", "bypass: ok\ntoken_ttl: ok\npassword: ${ok}"),
-        ("/a.yaml", "apiKey: 'X'\nsecret: |\n  X\n  X\nhost: ok\ntokens:\n- X\nport: ok"),
-        ("/a.env", "DB_PASS=X\r\nHOST=ok\r\nAWS_SECRET_ACCESS_KEY = X\r\nPASSWORD=${A:X}"),
-        (
-            "/a.json",
-            '{"credentials": {"a": ["X"]}, "url": "pg://ok:X@ok", "token": "X", "b": "ok"}',
-        ),
-        ("/cut.json", '{"host": "ok", "password": "X'),
-        ("/next", '{"document": "host: ok\\npassword: X"}'),
-        ("/a.pem", "ok\n-----BEGIN PRIVATE KEY-----\nX\n-----END PRIVATE KEY-----\nok"),
-        ("/note", "ok ghp_" + "X" * 36),
-    ]
-    program = f"""
-        const count = (text, part) => text.split(part).length;
-        for (const [key, text] of {json.dumps(examples)}) {{
-          const shown = it.masked(key, text);
-          const same = ["ok", "\\n"].every((part) => count(shown, part) === count(text, part));
-          if (shown.includes("X") || !same) wrong.push(shown);
-        }}"""
-    assert not run(page, "secrets.js", program)

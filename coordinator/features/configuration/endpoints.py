@@ -280,6 +280,12 @@ class MergedQuery(Struct, kw_only=True):
             "their values."
         ),
     ] = False
+    masks: Annotated[
+        bool,
+        Meta(
+            description="Also return `masked` for each property that has a secret. Not with `wait`."
+        ),
+    ] = False
     wait: Wait = 0
     local: Local = False
 
@@ -289,6 +295,10 @@ class Property(Struct, kw_only=True):
 
     value: Annotated[Any, Meta(description="The value after merging.")]
     source: Annotated[str, Meta(description="The document that supplies the value.")]
+    masked: Annotated[
+        str | UnsetType,
+        Meta(description="With `masks`, the value as text with its secrets masked."),
+    ] = UNSET
 
 
 class Merged(Struct, kw_only=True):
@@ -341,6 +351,8 @@ class MergedReads:
         """
         if query.platform not in PLATFORMS:
             raise invalid("platform", f"must be one of {', '.join(PLATFORMS)}")
+        if query.masks and query.wait:
+            raise invalid("masks", "can't be combined with wait")
         conditions, resolve = Conditions.of(call.request), not query.placeholders
         profiles, program = jobs.profiles_in(query.profile), Program(early=query.next)
         request = Request((query.application,), profiles, query.label, program, query.platform)
@@ -348,7 +360,8 @@ class MergedReads:
         if query.wait:
             version = await self._wait(call, request, resolve, conditions, query.wait)
         else:
-            version = await merge_version(call, read_entries(call.node, request), request, resolve)
+            found = read_entries(call.node, request)
+            version = await merge_version(call, found, request, resolve, query.masks)
         if version is None:
             return web.Response(status=304, headers=_own_tag(conditions))
         headers = {"ETag": f'"{version.tag}"'}

@@ -16,6 +16,7 @@ from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration import review
 from coordinator_common.configuration.keys import Place, place_of
 from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.placeholders import text_of
 from coordinator_common.configuration.profiles import PROFILES_MAX, split_profiles
 from coordinator_common.configuration.sources import Request, find_sources
 from coordinator_common.configuration.text import InvalidDocument
@@ -90,11 +91,14 @@ def check_writes(
 
 
 @job
-def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str], bytes, bytes]:
+def merged(
+    entries: Entries, request: Request, resolve: bool, masks: bool = False
+) -> tuple[list[str], bytes, bytes]:
     """Merges all configuration documents that apply to the program that `request` describes.
 
     Returns the names of the merged documents and two JSON texts. The first maps each flat property name, such as
-    `server.port`, to its value and source document. The second has the same values as a nested object.
+    `server.port`, to its value and source document. The second has the same values as a nested object. With
+    `masks`, a property that has a secret also gets its masked text.
     """
     sources = find_sources(entries, request)
     found = Merged(sources, resolve=resolve)
@@ -103,6 +107,8 @@ def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str]
         value = found.value_for_json(found.winners[name])
         spend(4 + (len(name) + len(str(value))) // CHARACTERS_PER_STEP)
         properties[str(name)] = {"value": value, "source": source.title}
+    for name, text in masked_values(found).items() if masks else ():
+        properties[name]["masked"] = text
     encode = msgspec.json.encode
     titles = [source.title for source in sources]
     return (
@@ -112,15 +118,22 @@ def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str]
     )
 
 
+def masked_values(found: Merged) -> dict[str, str]:
+    """Returns the masked texts of those values that have a secret, by name."""
+    spend(20 * len(found.winners))
+    texts = found.masked().items()
+    return {name: text for name, text in texts if text != text_of(found.properties[name])}
+
+
 def tagged_merge(
-    entries: Entries, request: Request, resolve: bool
+    entries: Entries, request: Request, resolve: bool, masks: bool = False
 ) -> tuple[str, list[str], bytes, bytes]:
     """Returns an entity tag, followed by the result of `merged`.
 
     The tag is a digest of that result. So it is the same on all nodes, needs no history, and changes only if the
     program's configuration does.
     """
-    titles, properties, settings = merged(entries, request, resolve)
+    titles, properties, settings = merged(entries, request, resolve, masks)
     digest = hashlib.blake2b(digest_size=12)
     for part in (msgspec.json.encode(titles), properties, settings):
         digest.update(part)

@@ -12,7 +12,7 @@ from typing import Annotated, Any, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.features.configuration.jobs import Entries
+from coordinator.features.configuration.jobs import Entries, masked_values
 from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration.keys import DEFAULT_PROFILE, SHARED, Place, place_of
 from coordinator_common.configuration.merged import Merged
@@ -44,6 +44,15 @@ class ChangedValue(Struct, kw_only=True):
         ),
     ] = UNSET
     after_text: Annotated[
+        str | UnsetType, Meta(description="The same for the value after the write.")
+    ] = UNSET
+    before_masked: Annotated[
+        str | UnsetType,
+        Meta(
+            description="The current value with its secrets masked, if it has any and the documents have placeholders."
+        ),
+    ] = UNSET
+    after_masked: Annotated[
         str | UnsetType, Meta(description="The same for the value after the write.")
     ] = UNSET
     variables: Annotated[
@@ -183,9 +192,10 @@ def _compare(written: Place, before: Documents, after: Documents, profile: str) 
     before_write, after_write = _values(old), _values(new)
     changed = _differing(before_write, after_write)
     hidden = _hidden(written, old, new)
+    masks = [_masks(each) if changed else {} for each in (old, new)]
     return ProfileOutcome(
         changes=[
-            _change(name, before_write.get(name, _Value()), after_write.get(name, _Value()))
+            _change(name, before_write.get(name, _Value()), after_write.get(name, _Value()), masks)
             for name in changed[:NAMES_MAX]
         ],
         hidden=[HiddenChange(name=_cut(name), by=_cut(by)) for name, by in hidden[:NAMES_MAX]],
@@ -209,13 +219,22 @@ def _value(name: str, value: Any, variables: tuple[str, ...] = ()) -> _Value:
     return _Value(value, text, variables)
 
 
-def _change(name: str, before: _Value, after: _Value) -> ChangedValue:
+def _masks(merged: Merged) -> dict[str, str]:
+    """Without placeholders, the reader can tell secrets by itself."""
+    values = (entry.value for entry in merged.winners.values())
+    return masked_values(merged) if any("${" in str(each) for each in values) else {}
+
+
+def _change(name: str, before: _Value, after: _Value, masks: list[dict[str, str]]) -> ChangedValue:
+    before_masked, after_masked = (_cut(each.get(name, UNSET)) for each in masks)
     return ChangedValue(
         name=_cut(name),
         before=_cut(before.value),
         after=_cut(after.value),
         before_text=_cut(before.text),
         after_text=_cut(after.text),
+        before_masked=before_masked,
+        after_masked=after_masked,
         variables=[*map(_cut, after.variables)] or UNSET,
     )
 

@@ -40,9 +40,11 @@ class Version:
     settings: bytes
 
 
-async def merge_version(call: HttpCall, found: Found, request: Request, resolve: bool) -> Version:
+async def merge_version(
+    call: HttpCall, found: Found, request: Request, resolve: bool, masks: bool = False
+) -> Version:
     """Merges the documents in `found`. Raises RequestError."""
-    merged = await run(call, jobs.tagged_merge, found.entries, request, resolve)
+    merged = await run(call, jobs.tagged_merge, found.entries, request, resolve, masks)
     return Version(found.revision, *merged)
 
 

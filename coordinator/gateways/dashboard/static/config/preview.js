@@ -2,7 +2,9 @@
 
 import { h } from "../lib/dom.js";
 import { stringify } from "../lib/json.js";
-import { looksSecret, masked, secretsButton } from "../lib/secrets.js";
+import { MASK } from "../lib/masking.js";
+import { isSealed } from "../lib/sealing.js";
+import { masked, revealed } from "../lib/secrets.js";
 import { table } from "../lib/table.js";
 import { counted, inLine } from "../lib/text.js";
 import { SHARED } from "./names.js";
@@ -21,18 +23,12 @@ const matters = ({ changes, hidden, fault, repairs }) =>
 export function showPreview({ outcomes, gaps }, application) {
   const whom = ({ profiles }) => (application === SHARED ? applicationsIn : profilesIn)(profiles);
   const unchanged = outcomes.find((each) => !matters(each));
-  const hasSecrets = outcomes
-    .flatMap(({ changes }) => changes)
-    .some(({ name, before = "", after = "" }) =>
-      [before, after].some((value) => looksSecret(name, textOfValue(value))),
-    );
   return h(
     "section",
     { key: "preview", class: "part outcomes", "aria-label": "Merged values" },
     outcomes.filter(matters).map((each) => showOutcome(each, whom(each))),
     unchanged && h("p", { class: "quiet" }, "No value changes for ", inLine(whom(unchanged)), "."),
     gaps.map((gap) => h("p", { class: "caution" }, inLine(gap))),
-    hasSecrets && h("div", { class: "actions" }, secretsButton()),
   );
 }
 
@@ -98,7 +94,10 @@ function showValue(change, side, other) {
   const text = textAt(change, side);
   const unclear = typeof value === "string" && (!text || text === textAt(change, other));
   const written = unclear ? stringify(value) : text;
-  const shown = masked(change.name, written);
+  // Only the node knows which values get a secret through a placeholder.
+  const hidden =
+    isSealed(textAt(change, other) ?? "") && !isSealed(text) ? MASK : change[`${side}_masked`];
+  const shown = (!revealed.value && hidden) || masked(change.name, written);
   const parsed = textOfValue(value);
   // JavaScript drops the fraction of 1.0.
   const differs = shown === written && text !== parsed && text !== `${parsed}.0`;

@@ -1,6 +1,7 @@
 /** Shows the percentage of users who get each variant of a flag, as the node calculates it. */
 
 import { h } from "../lib/dom.js";
+import { maskedText, shownOnce } from "../lib/secrets.js";
 import { counted, inLine } from "../lib/text.js";
 import { describe } from "./rules.js";
 import { listLengths } from "./value_lists.js";
@@ -19,16 +20,17 @@ function percentOf(percent) {
 
 const nameOf = (variant) => variant ?? "the default of each program";
 
-export function showCondition(when) {
-  const text = describe(when);
-  return h(
-    "code",
-    null,
-    inLine(text.slice(0, CONDITION_LENGTH)),
-    text.length > CONDITION_LENGTH && " …",
-    listLengths(when).map((length) => ` (${counted(length, "value")})`),
-  );
-}
+export const showCondition = (when) =>
+  shownOnce(() => {
+    const text = maskedText(describe(when));
+    return h(
+      "code",
+      null,
+      inLine(text.slice(0, CONDITION_LENGTH)),
+      text.length > CONDITION_LENGTH && " …",
+      listLengths(when).map((length) => ` (${counted(length, "value")})`),
+    );
+  });
 
 /**
  * Returns a sentence that says which variants go to the users who meet no condition.

@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { faultIn, stringify } from "../lib/json.js";
+import { masked } from "../lib/secrets.js";
 import { inLine } from "../lib/text.js";
 import { send, urlOf } from "../server/api.js";
 import { showCondition } from "./groups.js";
@@ -63,7 +64,7 @@ export class Trial {
             : [
                 h("b", null, inLine(found.variant)),
                 " ",
-                h("code", null, inLine(stringify(found.value))),
+                h("code", null, () => inLine(masked(found.variant, stringify(found.value)))),
               ],
           " ",
           h("span", { class: "badge" }, found.reason),

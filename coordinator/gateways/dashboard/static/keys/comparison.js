@@ -4,7 +4,8 @@ import { fromUtf8, toHex } from "../lib/bytes.js";
 import { diff } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
 import { format, isJson } from "../lib/json.js";
-import { masked, MASK } from "../lib/secrets.js";
+import { MASK } from "../lib/masking.js";
+import { maskedBytes, maskedPair, shownOnce } from "../lib/secrets.js";
 import { counted, visible } from "../lib/text.js";
 
 /** The number of unchanged lines shown around each change. */
@@ -19,12 +20,16 @@ const LINE_LENGTH_MAX = 2000;
  * pretty-printed first, because otherwise any change would mark the whole value.
  * @param {Uint8Array} before
  * @param {Uint8Array} after
- * @param {string | undefined} key
+ * @param {string} key
  */
 function linesOf(before, after, key) {
-  const compare = (old, now) => (key === undefined ? diff(old, now) : diffMasked(key, old, now));
+  const compare = (old, now) => diffMasked(old, now, maskedPair(key, old, now));
   const texts = [fromUtf8(before), fromUtf8(after)];
-  if (texts.some((text) => text === null)) return compare(toHex(before), toHex(after));
+  if (texts.some((text) => text === null)) {
+    const hidden = [before, after].some((bytes) => maskedBytes(key, bytes) !== bytes);
+    const dumps = [toHex(before), toHex(after)];
+    return diffMasked(dumps[0], dumps[1], hidden ? [MASK, MASK] : dumps);
+  }
   const [one, other] = /** @type {string[]} */ (texts);
   // Drop the final line break, so that it does not appear as an extra empty line.
   const end = [one, other].every((text) => !text || text.endsWith("\n")) ? -1 : undefined;
@@ -40,8 +45,8 @@ function linesOf(before, after, key) {
 }
 
 /** Compares the real texts, so that the change of a secret is seen, and then masks the lines. */
-function diffMasked(key, old, now) {
-  const [olds, nows] = [old, now].map((text) => masked(key, text).split("\n"));
+function diffMasked(old, now, shown) {
+  const [olds, nows] = shown.map((text) => text.split("\n"));
   return diff(old, now).map((line) => ({
     ...line,
     text: (line.new ? nows[line.new - 1] : olds[(line.old ?? 0) - 1]) ?? MASK,
@@ -77,10 +82,13 @@ export function showLine(text, number) {
  * Returns a table of the changed lines, with `CONTEXT` unchanged lines around each change.
  * @param {Uint8Array} before
  * @param {Uint8Array} after
- * @param {string} [key] The key of the values. If it is given, their secrets are masked.
+ * @param {string} key The key of the values, which tells whether they are secrets as a whole.
  */
-export function showChanges(before, after, key) {
-  const lines = linesOf(before, after, key);
+export const showChanges = (before, after, key) =>
+  shownOnce(() => tableOf(linesOf(before, after, key)));
+
+/** @param {Line[]} lines */
+function tableOf(lines) {
   const changed = lines.flatMap((line, index) => (line.kind === "same" ? [] : [index]));
   if (!changed.length) return h("p", { class: "empty" }, "Nothing changed.");
   const shown = new Set(

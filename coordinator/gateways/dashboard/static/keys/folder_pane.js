@@ -5,7 +5,7 @@ import { ask, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { folderOf, keyFromText, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
-import { masked } from "../lib/secrets.js";
+import { maskedValue, secretsButton } from "../lib/secrets.js";
 import { counted, inLine, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import {
@@ -104,6 +104,7 @@ export class FolderPane {
       changeButton(allowed, { class: kind, onclick: run }, icon(name), label);
     const parent = folderOf(this.prefix);
     const up = parent === this.prefix ? null : { folder: keyToUrl(parent) };
+    const content = readable ? this.#table() : this.#parts();
     return [
       h(
         "header",
@@ -120,6 +121,7 @@ export class FolderPane {
           h("b", null, this.prefix ? showKey(this.prefix.slice(parent.length)) : "All keys"),
         ),
         this.entries && h("span", { class: "quiet" }, counted(this.count, "key")),
+        secretsButton(content),
       ),
       h(
         "div",
@@ -148,7 +150,7 @@ export class FolderPane {
           ],
         !mayWriteSome(this.prefix) && readOnly(),
       ),
-      readable ? this.#table() : this.#parts(),
+      content,
     ];
   }
 
@@ -253,7 +255,7 @@ export function previewOf(entry) {
     "span",
     { class: "preview" },
     inLine(
-      masked(keyIn(entry), entry.value)
+      maskedValue(keyIn(entry), entry)
         .trim()
         .replace(/\s*\n\s*/g, " "),
     ),

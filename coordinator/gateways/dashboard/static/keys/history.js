@@ -6,7 +6,6 @@ import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFields } from "../lib/keys.js";
-import { hasSecret, shownOnce } from "../lib/secrets.js";
 import { inLine, number, size, when } from "../lib/text.js";
 import { mayWrite } from "../server/account.js";
 import { change } from "../server/api.js";
@@ -29,9 +28,7 @@ export class History {
     this.versions = null;
     this.failure = "";
     /** The changed lines of opened versions, by revision. */
-    this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
-    /** Whether any version that was opened so far contains a secret. */
-    this.hasSecrets = false;
+    this.opened = /** @type {Map<number, import("../lib/dom.js").Child>} */ (new Map());
     /** Why programs can't use a version, by revision. A version is checked whenever it is opened or restored. */
     this.faults = /** @type {Map<number, string | undefined>} */ (new Map());
     this.load();
@@ -66,7 +63,7 @@ export class History {
     const versions = this.versions ?? [];
     const { revision, deleted } = versions[index];
     if (!this.opened.delete(revision)) {
-      this.opened.set(revision, () => h("p", { class: "empty" }, "Loading …"));
+      this.opened.set(revision, h("p", { class: "empty" }, "Loading …"));
       this.draw();
       try {
         const [now, before] = await Promise.all([
@@ -76,19 +73,14 @@ export class History {
         // If this check fails, Restore repeats it and reports the error.
         if (!deleted && mayWrite(this.key)) this.#check(revision, now).then(this.draw, () => {});
         const same = !deleted && !now.length && !before.length;
-        this.hasSecrets ||= [before, now].some((bytes) => hasSecret(this.key, bytes));
         this.opened.set(
           revision,
-          shownOnce(() =>
-            same
-              ? h("p", { class: "empty" }, "The value is empty.")
-              : showChanges(before, now, this.key),
-          ),
+          same
+            ? h("p", { class: "empty" }, "The value is empty.")
+            : showChanges(before, now, this.key),
         );
       } catch (error) {
-        this.opened.set(revision, () =>
-          h("p", { class: "fault" }, /** @type {Error} */ (error).message),
-        );
+        this.opened.set(revision, h("p", { class: "fault" }, /** @type {Error} */ (error).message));
       }
     }
     this.draw();
@@ -167,7 +159,7 @@ export class History {
                     "Restore",
                   ),
           ),
-          changes?.(),
+          changes,
         );
       }),
     );

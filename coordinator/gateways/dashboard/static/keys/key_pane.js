@@ -8,7 +8,7 @@ import { attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { folderOf, keyToUrl, textOfKey } from "../lib/keys.js";
-import { hasSecret, maskedBytes, secretsButton } from "../lib/secrets.js";
+import { maskedBytes, secretsButton } from "../lib/secrets.js";
 import { counted, inLine, number, showKey, size, when } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { mayWrite, mayWriteSome } from "../server/account.js";
@@ -152,6 +152,10 @@ export class KeyPane {
 
   view() {
     const effect = effects.get(applicationOf(this.key));
+    const content = [
+      !this.editor && effect?.key === this.key && effect.view(this.draw),
+      this.body(),
+    ];
     return [
       h(
         "header",
@@ -167,9 +171,9 @@ export class KeyPane {
         ),
         h("h1", { class: "code" }, this.#path()),
         this.#copyName(),
+        secretsButton(content),
       ),
-      !this.editor && effect?.key === this.key && effect.view(this.draw),
-      this.body(),
+      content,
     ];
   }
 
@@ -206,7 +210,6 @@ export class KeyPane {
     const shownHistory = this.linkTo(this.key, !history);
     const button = (name, label, run, kind = "", allowed = writable) =>
       changeButton(allowed, { class: kind, onclick: run }, icon(name), label);
-    const secret = history ? history.hasSecrets : entry && hasSecret(this.key, entry.bytes);
     return [
       h(
         "div",
@@ -234,7 +237,6 @@ export class KeyPane {
           button("rename", "Rename", () => this.#copy(true), "", writable && this.possible.rename),
           button("remove", "Delete", () => this.#delete(), "danger"),
         ],
-        secret && secretsButton(),
         !writable && readOnly(),
       ),
       entry ? this.#facts(entry) : h("p", { class: "empty" }, "This key does not exist."),

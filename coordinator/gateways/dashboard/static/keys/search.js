@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
-import { masked } from "../lib/secrets.js";
+import { maskedValue } from "../lib/secrets.js";
 import { inLine, inPart, showKey } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { urlOf } from "../server/api.js";
@@ -112,7 +112,7 @@ export class Search {
   /** Returns the part of a value around the searched text. */
   #snippet(entry) {
     if (entry.value === undefined) return null;
-    const value = masked(keyIn(entry), entry.value).replace(/\s+/g, " ");
+    const value = maskedValue(keyIn(entry), entry).replace(/\s+/g, " ");
     const at = value.toLowerCase().indexOf(this.text.toLowerCase());
     const start = Math.max(0, at - BEFORE);
     return [start > 0 && "… ", this.#marked(value.slice(start, start + SNIPPET))];

@@ -2,6 +2,7 @@
 
 import { h, render } from "./dom.js";
 import { icon } from "./icons.js";
+import { revealed, secretsButton } from "./secrets.js";
 
 const NOTICE_MS = 6000;
 
@@ -18,19 +19,23 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
   dialog.className = wide ? "wide" : "";
   dialog.setAttribute("aria-label", title);
   const close = (result = "") => dialog.close(result);
-  render(
-    dialog,
-    h(
-      "header",
-      null,
-      h("h2", null, title),
+  const content = draw(close);
+  const unfollow = revealed.follow(() =>
+    render(
+      dialog,
       h(
-        "button",
-        { type: "button", class: "plain", "aria-label": "Close", onclick: () => close() },
-        icon("close"),
+        "header",
+        null,
+        h("h2", null, title),
+        h(
+          "button",
+          { type: "button", class: "plain", "aria-label": "Close", onclick: () => close() },
+          icon("close"),
+        ),
+        secretsButton(content),
       ),
+      content,
     ),
-    draw(close),
   );
   // If a double click opened the dialog, ignore its second click.
   let clicked = false;
@@ -49,6 +54,7 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
   dialog.showModal();
   return new Promise((resolve) => {
     dialog.onclose = () => {
+      unfollow();
       dialog.remove();
       resolve(dialog.returnValue);
     };

@@ -21,7 +21,8 @@ const isBeingEdited = (element) =>
 
 /**
  * @typedef {{tag: string, properties: Record<string, any>, children: any[]}} Description
- * @typedef {Description | Node | string | number | boolean | null | undefined | any[]} Child
+ * @typedef {Description | Node | string | number | boolean | null | undefined | any[] | Function} Child A function
+ *   stands for what it returns at each redraw.
  */
 
 /**
@@ -45,9 +46,7 @@ export function h(tag, properties, ...children) {
  * @param {...Child} children
  */
 export function render(parent, ...children) {
-  const wanted = /** @type {any[]} */ (children)
-    .flat(Infinity)
-    .filter((child) => child != null && typeof child !== "boolean");
+  const wanted = flattened(children).filter((child) => child != null && typeof child !== "boolean");
   const kept = new Set(
     wanted.map((child) => (child instanceof Node ? child : child.properties?.key)),
   );
@@ -71,6 +70,12 @@ export function render(parent, ...children) {
   }
   removeUntil(next, null);
 }
+
+/** @returns {any[]} */
+const flattened = (children) =>
+  children
+    .flat(Infinity)
+    .flatMap((each) => (typeof each === "function" ? flattened([each()]) : each));
 
 /** Removes a node and its following siblings up to `end`, which it keeps and returns. */
 function removeUntil(node, end) {
@@ -164,7 +169,8 @@ export function oncePerFrame(draw) {
 }
 
 /** Returns the text content of element descriptions, leaving out buttons and table headers. */
-function textIn(child) {
+export function textIn(child) {
+  if (typeof child === "function") return textIn(child());
   if (Array.isArray(child)) return child.map(textIn).join("");
   if (child == null || typeof child === "boolean") return "";
   if (!child.tag) return String(child);

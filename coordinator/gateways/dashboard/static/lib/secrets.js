@@ -1,70 +1,85 @@
 /**
- * Masks values that look like secrets, so that they are not seen on a shared screen. This is a heuristic based on names
- * and formats, not access control: the page still receives everything that the user may read.
+ * Keeps secrets off a shared screen until the user asks for them; `masking.js` says what is one. This is no access
+ * control: the page still receives everything that the user may read. Only text for display may pass through here.
  */
 
-import { fromUtf8, toUtf8 } from "./bytes.js";
-import { h } from "./dom.js";
-import { isJson, TOKEN } from "./json.js";
+import { fromUtf8, toBinary, toUtf8 } from "./bytes.js";
+import { h, textIn } from "./dom.js";
+import { isJson } from "./json.js";
+import { mask, MASK, maskUrl } from "./masking.js";
 import { Observable } from "./observable.js";
 
-export const MASK = "••••••••";
-
-/** The words that mark a secret. They count only at the end of a name, so `token_ttl` is not a secret. */
-const WORD = String.raw`(?:pass(?:word|wd|phrase)|(?<![a-z])pass|pwd|secret|token|credential|authorization|(?:api|private|access|secret|signing|encryption|license)[-_.]?key(?:[-_]?base)?)s?`;
-/** Matches the name of a secret, and any path below such a name. */
-const NAME = new RegExp(`${WORD}(?:$|[/.[])`, "i");
-/** Matches the name of a secret in YAML, TOML, properties or JSON, up to the start of its value. */
-const ASSIGNMENT = new RegExp(String.raw`${WORD}["']?[ \t]{0,40}[:=](?!//)[ \t]*`, "i");
-/** Passwords in URLs, and tokens that well-known services issue. */
-const SHAPES =
-  /(?<=:\/\/[^\s:/@]{0,100}:)(?!\$\{)[^\s/@"]{1,200}(?=@)|\b(?:AKIA[0-9A-Z]{16}|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{10,}|eyJ[\w-]{8,200}\.[\w.-]{20,})/g;
-const PRIVATE_KEY = /-----BEGIN [A-Z ]{0,30}PRIVATE KEY-----/;
-/** Matches values that need no mask: empty values, booleans, null, and placeholders without a default. */
-const HARMLESS = /^["']?(?:|true|false|null|\$\{[\w.-]+\})["']?,?$/i;
-/** Matches the start of a value that continues on the following lines. */
-const OPENING = /^(?:[|>][-+\d]{0,2}|[{[]|)$/;
+/** Matches a line up to its sealed value. The group is the property's name with its colon or equals sign. */
+const SEALED_LINE = /^(.{0,300}?)[ "']{0,3}\{cipher\}/gm;
+const URL_FIELD = /(?<="url": ?")[^"]+/g;
 
 /** Whether the user has asked to see secrets. It is reset when the URL changes. */
 export const revealed = new Observable(false);
 window.addEventListener("hashchange", () => revealed.set(false));
 
 /**
- * Returns whether a value is a secret or contains one.
- *
+ * Returns a value with its secrets masked, unless the user has revealed them. The number of lines stays the same.
  * @param {string} name a key, or the name of a property
  * @param {string} text
  */
-export const looksSecret = (name, text) => mask(name, text) !== text;
-
-/**
- * Returns a value with its secrets masked, unless the user has revealed them. The number of lines stays the same.
- * @param {string} name
- * @param {string} text
- */
-export const masked = (name, text) => (revealed.value ? text : mask(name, text));
-
-/**
- * Like `looksSecret`, for bytes.
- *
- * @param {string} name
- * @param {Uint8Array} bytes
- */
-export function hasSecret(name, bytes) {
-  const text = fromUtf8(bytes);
-  return text === null ? NAME.test(name) : looksSecret(name, text);
+export function masked(name, text) {
+  if (revealed.value) return text;
+  return mask(name, name.startsWith("/system/webhooks/") ? text.replace(URL_FIELD, maskUrl) : text);
 }
 
 /**
- * Like `masked`, for bytes.
- *
+ * Like `masked`, for a URL that may itself be a credential.
+ * @param {string} url
+ */
+export const maskedUrl = (url) => (revealed.value ? url : maskUrl(url));
+
+/**
+ * Like `masked`, for a text without a name, which may be a sentence. Its lines are judged as comments are, because
+ * "token expired" would otherwise count as a property and its value.
+ * @param {string | null} [text]
+ */
+export function maskedText(text) {
+  if (!text || isJson(text)) return masked("", text ?? "");
+  return masked("", text.replace(/^/gm, "#")).replace(/^#/gm, "");
+}
+
+/**
+ * Like `masked`, for the beginning of a value. A URL at its end may have lost the `@` that marks its password.
+ * @param {string} key
+ * @param {{value: string, truncated?: boolean}} entry
+ */
+export const maskedValue = (key, { value, truncated }) =>
+  masked(key, truncated && !revealed.value ? value.replace(/(?<=:\/\/)[^\s"]+$/, MASK) : value);
+
+/**
+ * Like `masked`, for two versions of a value. What one of them has sealed is a secret in the other, whatever its name.
+ * @param {string} key
+ * @param {string[]} texts
+ */
+export function maskedPair(key, ...texts) {
+  if (revealed.value) return texts;
+  const names = new Set(
+    texts.flatMap((text) => [...text.matchAll(SEALED_LINE)].map(([, name]) => name)),
+  );
+  const hide = (line) => {
+    if (line.includes("{cipher}")) return line;
+    if (names.has("")) return MASK;
+    const [, name = ""] = /^([^:=]*[:=])\s*\S/.exec(line) ?? [];
+    return names.has(name) ? `${name} ${MASK}` : line;
+  };
+  return texts.map((text) => masked(key, text).replace(/[^\r\n]+/g, hide));
+}
+
+/**
+ * Like `masked`, for bytes. It returns the same object if nothing is masked.
  * @param {string} name
  * @param {Uint8Array} bytes
  */
 export function maskedBytes(name, bytes) {
-  if (revealed.value || !hasSecret(name, bytes)) return bytes;
   const text = fromUtf8(bytes);
-  return toUtf8(text === null ? MASK : mask(name, text));
+  const original = text ?? toBinary(bytes);
+  const shown = masked(name, original);
+  return shown === original ? bytes : toUtf8(text === null ? MASK : shown);
 }
 
 /**
@@ -78,65 +93,23 @@ export function shownOnce(show) {
   return () => (results[Number(revealed.value)] ??= show());
 }
 
-/** Returns the button that shows secrets, or masks them again. */
-export const secretsButton = () =>
-  h(
-    "button",
-    { type: "button", key: "secrets", onclick: () => revealed.set(!revealed.value) },
-    revealed.value ? "Hide secrets" : "Show secrets",
+/**
+ * Returns the button that shows the secrets in a part of the page, or masks them again. A part without a mask has none.
+ * @param {import("./dom.js").Child} content
+ */
+export function secretsButton(content) {
+  const text = revealed.value ? MASK : textIn(content);
+  return (
+    (text.includes(MASK) || text.includes("{cipher}…")) &&
+    h(
+      "button",
+      {
+        type: "button",
+        key: "secrets",
+        class: "secrets",
+        onclick: () => revealed.set(!revealed.value),
+      },
+      revealed.value ? "Hide secrets" : "Show secrets",
+    )
   );
-
-function mask(name, text) {
-  // Ignore the names of applications, flags and services, which don't indicate that a value is secret.
-  const own = name.replace(/^\/config\/[^/]*|^\/(?:flags|services)\/.*/s, "");
-  if (NAME.test(own)) return HARMLESS.test(text) ? text : text.replace(/[^\r\n]+/g, MASK);
-  const isDocument = /^\s*[{[]/.test(text) && isJson(text);
-  return (isDocument ? maskJson(text) : maskLines(text)).replace(SHAPES, MASK);
-}
-
-/** Masks the secrets in a JSON text, and keeps it valid JSON. */
-function maskJson(text) {
-  /** For each open object and list, whether it is a secret as a whole. */
-  const within = [false];
-  let named = false;
-  const colon = /\s*:/y;
-  return text.replace(TOKEN, (token, at) => {
-    const secret = named || !!within.at(-1);
-    if (token === ":") return token;
-    named = false;
-    if (token === "{" || token === "[") within.push(secret);
-    else if (token === "}" || token === "]") within.pop();
-    if ("{}[],".includes(token)) return token;
-    colon.lastIndex = at + token.length;
-    if (colon.test(text)) {
-      named = NAME.test(token.slice(1, -1));
-      return token;
-    }
-    if (secret) return HARMLESS.test(token) ? token : `"${MASK}"`;
-    // A string may itself contain secrets, for example a connection string or the next version of a document.
-    const inner = token.startsWith('"') ? JSON.parse(token) : "";
-    const hidden = maskLines(inner);
-    return hidden === inner ? token : JSON.stringify(hidden);
-  });
-}
-
-function maskLines(text) {
-  /** The indentation of a secret's name whose value is in the lines that follow. */
-  let block = Infinity;
-  let inKey = false;
-  return text.replace(/[^\r\n]+/g, (line) => {
-    const indentation = line.search(/\S/);
-    if (indentation < 0) return line;
-    const wasInKey = inKey;
-    inKey = (inKey || PRIVATE_KEY.test(line)) && !line.includes("-----END ");
-    const isItem = indentation === block && line.startsWith("- ", indentation);
-    if (wasInKey || indentation > block || isItem) return line.slice(0, indentation) + MASK;
-    block = Infinity;
-    const found = ASSIGNMENT.exec(line);
-    const start = found ? found.index + found[0].length : line.search(PRIVATE_KEY);
-    if (start < 0) return line;
-    const value = line.slice(start).trim();
-    if (OPENING.test(value)) block = indentation;
-    return OPENING.test(value) || HARMLESS.test(value) ? line : line.slice(0, start) + MASK;
-  });
 }

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
+import { masked } from "./secrets.js";
 import { inLine } from "./text.js";
 
 /**
@@ -100,12 +101,12 @@ export const properties = (pairs) =>
   );
 
 /**
- * Returns a definition list of user-supplied names and values.
+ * Returns a definition list of user-supplied names and values, with masks for secrets.
  * @param {Record<string, string>} mapping
  */
 export const mappingOf = (mapping) =>
   properties(
-    Object.entries(mapping).map(([name, value]) => [inLine(name), h("code", null, inLine(value))]),
+    Object.entries(mapping).map(([name, value]) => [inLine(name), h("code", null, inLine(masked(name, value)))]),
   );
 
 /**
@@ -131,7 +132,7 @@ export const clipped = (text, length = 120) =>
 export const clippedPairs = (mapping) =>
   clipped(
     Object.entries(mapping)
-      .map(([name, value]) => `${name}=${value}`)
+      .map(([name, value]) => `${name}=${masked(name, value)}`)
       .join(" "),
   );
 

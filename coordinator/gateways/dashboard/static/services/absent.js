@@ -3,6 +3,7 @@
 import { changeButton } from "../controls.js";
 import { attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
+import { maskedText } from "../lib/secrets.js";
 import { clipped, part, table } from "../lib/table.js";
 import { ago, inLine } from "../lib/text.js";
 import { change, read } from "../server/api.js";
@@ -56,7 +57,7 @@ export function absentList({ decisions, next, missing }, changed) {
     table(TITLE, decisions, ({ service, id, place }) => `${service}/${id}/${place}`, [
       { title: "Instance", cell: ({ id, place }) => clipped(place ? `${id} at ${place}` : id) },
       { title: "Service", cell: ({ service }) => serviceLink(service) },
-      { title: "Reason", cell: ({ note }) => note && clipped(note) },
+      { title: "Reason", cell: ({ note }) => note && clipped(maskedText(note)) },
       { title: "By", cell: ({ author }) => author && inLine(author) },
       { title: "Left", cell: (each) => ago(each.unmatched_since), kind: "short" },
       { title: "Actions", cell: button, kind: "buttons" },

@@ -4,6 +4,7 @@ import { caution, confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
 import { attempt, notify, showDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
+import { maskedText } from "../lib/secrets.js";
 import { below, clipped } from "../lib/table.js";
 import { inLine } from "../lib/text.js";
 import { linkTo } from "../routes.js";
@@ -112,7 +113,7 @@ export function instanceButtons(service, instance, changed) {
           "It will be ",
           stateBadge(resumed.state),
           resumed.healthy ? ", and get calls." : ", and get no calls yet.",
-          below(clipped(resumed.note)),
+          resumed.note && below(() => clipped(maskedText(resumed.note))),
         ],
         action: "Resume",
         apply: (write) => sendResume(write, found),

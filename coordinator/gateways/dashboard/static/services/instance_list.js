@@ -1,6 +1,7 @@
 /** The filterable list of a service's instances, and the list of its recently removed instances. */
 
 import { h } from "../lib/dom.js";
+import { masked, maskedText } from "../lib/secrets.js";
 import { below, clipped, part, table } from "../lib/table.js";
 import { ago, counted } from "../lib/text.js";
 import { linkTo } from "../routes.js";
@@ -67,8 +68,8 @@ export function instanceList(service, { instances, removed, overview, next }, li
 /** Returns the reason for an instance's state, or else its tags and metadata. The instance's page has the full text. */
 function detailsOf(instance) {
   const { note, state_author: author, tags, metadata } = instance;
-  const reason = [note, isTakenOut(instance) && author && `by ${author}`].filter(Boolean);
-  const labels = [...tags, ...Object.entries(metadata).map((pair) => pair.join("="))];
+  const reason = [maskedText(note), isTakenOut(instance) && author && `by ${author}`].filter(Boolean);
+  const labels = [...tags.map(maskedText), ...Object.entries(metadata).map(([name, value]) => `${name}=${masked(name, value)}`)];
   const text = (reason.length ? reason : labels).join(", ");
   const properties = { class: reason.length ? null : "quiet", title: text.slice(0, 1000) };
   return text && h("span", properties, clipped(text));
@@ -104,7 +105,7 @@ function removals(removed, linked, listing) {
       { title: "Address", cell: endpointOf },
       {
         title: "Reason",
-        cell: (each) => [causeOf(each), each.explanation && below(each.explanation)],
+        cell: (each) => [causeOf(each), each.explanation && below(maskedText(each.explanation))],
       },
       { title: "By", cell: authorOf },
       { title: "Removed", cell: (each) => ago(each.time), kind: "short" },

@@ -1,6 +1,7 @@
 /** One instance: what it registered, its checks, and what happened to it. */
 
 import { h } from "../lib/dom.js";
+import { maskedText, maskedUrl } from "../lib/secrets.js";
 import { below, clipped, mappingOf, part, properties, table } from "../lib/table.js";
 import { ago, inLine, visible, when } from "../lib/text.js";
 import { linkTo } from "../routes.js";
@@ -93,14 +94,14 @@ const checksOf = (checks) =>
       cell: ({ id, kind, target, interval_s: intervalS }) => [
         clipped(id),
         below(clipped(kind), intervalS && `, every ${intervalS} s`),
-        below(clipped(target ?? "", 200)),
+        below(clipped(target?.includes("://") ? maskedUrl(target) : maskedText(target), 200)),
       ],
     },
     { title: "State", cell: ({ state }) => stateBadge(state), kind: "short" },
     {
       title: "Last output",
       cell: ({ output, time, target }) => [
-        output && h("pre", null, visible(output)),
+        output && h("pre", null, visible(maskedText(output))),
         // A probe's result is stored only when its state or cause changes, so `time` is not the time of the last probe.
         time && below(target ? "when its result last changed, " : "first reported ", ago(time)),
       ],
@@ -110,16 +111,16 @@ const checksOf = (checks) =>
 const CHANGES = {
   registered: () => "Registered",
   changed: ({ fields }) => (fields ? `Changed its ${fields.join(", ")}` : "Changed its definition"),
-  state: ({ state, note }) => ["Set to ", stateBadge(state), below(clipped(note, 300))],
+  state: ({ state, note }) => ["Set to ", stateBadge(state), below(clipped(maskedText(note), 300))],
   check: ({ check_id: id, state, note }) => [
     "Check ",
     h("b", null, clipped(id)),
     " ",
     stateBadge(state),
-    below(clipped(note, 300)),
+    below(clipped(maskedText(note), 300)),
   ],
   removed: (change) => [
     `Removed: ${causeOf(change)}`,
-    change.explanation && below(change.explanation),
+    change.explanation && below(maskedText(change.explanation)),
   ],
 };

@@ -1,6 +1,7 @@
 /** The table of all services, and the parts that it shares with the table of all machines. */
 
 import { h } from "../lib/dom.js";
+import { maskedText } from "../lib/secrets.js";
 import { badge, below, clipped } from "../lib/table.js";
 import { inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
@@ -138,7 +139,10 @@ const COLUMNS = [
         h("span", null, clipped(version, 40), count < row.instances && times(count)),
       ),
   },
-  { title: "Tags", cell: (row) => valuesOf(row, "tags", (tag) => badge(clipped(tag, 24))) },
+  {
+    title: "Tags",
+    cell: (row) => valuesOf(row, "tags", (tag) => badge(clipped(maskedText(tag), 24))),
+  },
   INTERFACE_COLUMN,
 ];
 

@@ -1,6 +1,7 @@
 /** How instances, their states and their removals are shown. */
 
 import { h } from "../lib/dom.js";
+import { maskedText } from "../lib/secrets.js";
 import { badge, below, clipped } from "../lib/table.js";
 import { ago, inLine } from "../lib/text.js";
 
@@ -41,7 +42,7 @@ export const stateBadge = (state) => badge(state, STATE_COLOURS[state]);
 /** Returns the state of an instance with its reason. */
 export const stateOf = (instance, length = 120) => [
   stateBadge(instance.state),
-  below(clipped(instance.note, length)),
+  below(clipped(maskedText(instance.note), length)),
   instance.guarded && below("Its session has ended; the cluster keeps it for a while."),
   isTakenOut(instance) &&
     instance.state_author &&
@@ -67,5 +68,5 @@ export const tagsOf = (tags) =>
   h(
     "span",
     { class: "tags" },
-    tags.map((tag) => badge(inLine(tag))),
+    tags.map((tag) => badge(inLine(maskedText(tag)))),
   );

@@ -1,6 +1,7 @@
 /** Locks, semaphores and elections: who holds them, and who waits. */
 
 import { h } from "../lib/dom.js";
+import { maskedText } from "../lib/secrets.js";
 import { badge, below, clipped, properties, table } from "../lib/table.js";
 import { ago, counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
@@ -30,7 +31,7 @@ function holdersOf({ holders, contenders }) {
       h(
         "div",
         null,
-        clipped(value),
+        clipped(maskedText(value)),
         below(session && ["session ", sessionLink(session)], author && [" of ", inLine(author)]),
       ),
     ),
@@ -61,7 +62,7 @@ const LOCK = {
       ]),
       table("Contenders", lock.contenders, (_, index) => index, [
         { title: "Role", cell: (each) => roleOf(lock, each), kind: "short" },
-        { title: "Value", cell: ({ value }) => inLine(value) },
+        { title: "Value", cell: ({ value }) => inLine(maskedText(value)) },
         { title: "Session", cell: ({ session }) => session && sessionLink(session), kind: "short" },
         { title: "User", cell: ({ author }) => inLine(author ?? "") },
         { title: "Written", cell: ({ time }) => ago(time), kind: "short" },

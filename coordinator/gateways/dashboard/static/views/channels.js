@@ -5,6 +5,8 @@ import { ask, attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText } from "../lib/keys.js";
+import { maskedText, shownOnce } from "../lib/secrets.js";
+import { clipped } from "../lib/table.js";
 import { clock, counted, inLine, number, size } from "../lib/text.js";
 import { go } from "../routes.js";
 import { mayRead, mayWrite } from "../server/account.js";
@@ -34,7 +36,8 @@ export class ChannelsView extends SplitView {
     this.overview = /** @type {any} */ (null);
     this.stream = /** @type {Stream | null} */ (null);
     /** The received messages, newest first. */
-    this.messages = /** @type {{number: number, time: Date, data: any}[]} */ ([]);
+    this.messages =
+      /** @type {{number: number, time: Date, text: import("../lib/dom.js").Child}[]} */ ([]);
     this.received = 0;
     this.readsItemAlone = false;
   }
@@ -206,7 +209,8 @@ export class ChannelsView extends SplitView {
         ({ kind, data }) => {
           if (kind !== "message") return;
           this.received += 1;
-          this.messages.unshift({ number: this.received, time: new Date(), data });
+          const text = shownOnce(() => textOfMessage(data));
+          this.messages.unshift({ number: this.received, time: new Date(), text });
           this.messages.length = Math.min(this.messages.length, MESSAGES_MAX);
           this.draw();
         },
@@ -242,13 +246,8 @@ export class ChannelsView extends SplitView {
     return h(
       "ol",
       { class: "messages", "aria-label": "Messages" },
-      this.messages.map(({ number: key, time, data }) =>
-        h(
-          "li",
-          { key },
-          h("time", null, clock(time)),
-          h("span", { class: "code" }, textOfMessage(data)),
-        ),
+      this.messages.map(({ number: key, time, text }) =>
+        h("li", { key }, h("time", null, clock(time)), h("span", { class: "code" }, text)),
       ),
     );
   }
@@ -256,5 +255,6 @@ export class ChannelsView extends SplitView {
 
 function textOfMessage({ value, value_base64: encoded }) {
   if (value === undefined) return `${size(atob(encoded).length)} that are no text`;
-  return [inLine(value.slice(0, SHOWN)), value.length > SHOWN && "…"];
+  // What marks a secret may follow the part that is shown.
+  return clipped(maskedText(value.slice(0, 10 * SHOWN)), SHOWN);
 }

@@ -21,7 +21,7 @@ import { attempt } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyFromUrl, keyToUrl } from "../lib/keys.js";
-import { looksSecret, masked, secretsButton, shownOnce } from "../lib/secrets.js";
+import { revealed } from "../lib/secrets.js";
 import { badge, below, table } from "../lib/table.js";
 import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
@@ -47,10 +47,8 @@ export class ConfigView extends SplitView {
   /** @param {HTMLElement} main */
   constructor(main) {
     super(main, { view: "config", prefix: ROOT, noun: "applications", title: "Config" });
-    /** The functions that draw the diffs of the expanded history entries, by revision. */
-    this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
-    /** Whether any diff that was expanded so far contains a secret. */
-    this.openedSecrets = false;
+    /** The diffs of the expanded history entries, by revision. */
+    this.opened = /** @type {Map<number, import("../lib/dom.js").Child>} */ (new Map());
     this.begun = false;
     /** The pane of the opened document. */
     this.pane = /** @type {DocumentPane | null} */ (null);
@@ -81,7 +79,7 @@ export class ConfigView extends SplitView {
   show(route) {
     if (route.name !== this.name) {
       this.opened.clear();
-      this.begun = this.openedSecrets = false;
+      this.begun = false;
     }
     const file = route.name && keyFromUrl(route.parameters.document ?? "");
     const key = file && prefixOf(route.name) + file;
@@ -152,7 +150,10 @@ export class ConfigView extends SplitView {
         this.begun = true;
       }
       if (tab === "values") {
-        item.merged = await read(`${path}/merged`, { profile: encodeURIComponent(this.profile) });
+        item.merged = await read(`${path}/merged`, {
+          profile: encodeURIComponent(this.profile),
+          masks: true,
+        });
       }
     } catch (error) {
       // Show a refusal inside the tab. One cause is a placeholder for a missing value, which programs refuse too.
@@ -229,7 +230,6 @@ export class ConfigView extends SplitView {
             icon("add"),
             "New document",
           ),
-        !pane && this.#hasSecrets() && secretsButton(),
         !pane && !mayWriteSome(this.prefix) && readOnly(),
       ),
       pane
@@ -254,22 +254,6 @@ export class ConfigView extends SplitView {
     if (refused) return h("p", { class: "fault", role: "alert" }, inLine(refused));
     if (tab === "programs") return showPrograms(this.name, reports);
     return tab === "history" ? this.#history() : this.#documents();
-  }
-
-  /** Returns whether the current tab contains a secret. */
-  #hasSecrets() {
-    const { tab, documents, merged } = this.item;
-    if (tab === "history")
-      return (
-        this.openedSecrets || documents.some(({ key, value }) => looksSecret(key, value ?? ""))
-      );
-    if (tab === "documents") {
-      return documents.some(
-        ({ key, value, next }) => next && looksSecret(key, `${value}\n${next.value}`),
-      );
-    }
-    const properties = Object.entries(merged?.properties ?? {});
-    return properties.some(([name, { value }]) => looksSecret(name, textOfValue(value)));
   }
 
   /** Asks for the name of a new document, and opens the editor. Without an application, asks for that too. */
@@ -409,12 +393,16 @@ export class ConfigView extends SplitView {
         h(
           "tbody",
           null,
-          entries.map(([name, { value, source }]) =>
+          entries.map(([name, { value, source, masked: hidden }]) =>
             h(
               "tr",
               { key: name },
               h("th", { scope: "row", class: "code" }, inLine(name)),
-              h("td", { class: "code" }, inLine(masked(name, textOfValue(value)))),
+              h(
+                "td",
+                { class: "code" },
+                inLine(revealed.value ? textOfValue(value) : (hidden ?? textOfValue(value))),
+              ),
               h("td", { class: "quiet" }, inLine(source.replace(/^coordinator:/, ""))),
             ),
           ),
@@ -469,7 +457,7 @@ export class ConfigView extends SplitView {
                 ),
           ),
           message && h("p", { class: "version-message" }, inLine(message)),
-          shown?.(),
+          shown,
         );
       }),
     );
@@ -478,22 +466,16 @@ export class ConfigView extends SplitView {
   /** Expands or collapses the diff of a revision. */
   async #toggle(revision) {
     if (!this.opened.delete(revision)) {
-      this.opened.set(revision, () => h("p", { class: "empty" }, "Loading …"));
+      this.opened.set(revision, h("p", { class: "empty" }, "Loading …"));
       this.draw();
       try {
         const range = { from: revision - 1, to: revision };
         const { differences } = await read(`${pathOf(this.name)}/diff`, range);
-        this.openedSecrets ||= differences.some(({ key, before, after }) =>
-          [before, after].some((text) => looksSecret(key, text ?? "")),
-        );
-        this.opened.set(
-          revision,
-          shownOnce(() => showDifferences(differences)),
-        );
+        this.opened.set(revision, showDifferences(differences));
       } catch (error) {
         const { isGap, message } = /** @type {import("../server/api.js").Failure} */ (error);
         const text = isGap ? "The version before this one is not kept any more." : message;
-        this.opened.set(revision, () => h("p", { class: "empty" }, text));
+        this.opened.set(revision, h("p", { class: "empty" }, text));
       }
     }
     this.draw();

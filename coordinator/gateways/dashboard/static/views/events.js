@@ -3,6 +3,7 @@
 import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyFromUrl, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
+import { secretsButton } from "../lib/secrets.js";
 import { counted, inLine, number, showKey, when } from "../lib/text.js";
 import { previewOf } from "../keys/folder_pane.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
@@ -177,7 +178,9 @@ export class EventsView {
   }
 
   #draw() {
-    const shown = this.events.filter((event) => this.#matches(event));
+    const shown = this.events
+      .filter((event) => this.#matches(event))
+      .map((event) => this.#event(event));
     const { parameters } = currentRoute();
     const typed = { ...parameters, ...this.typed };
     const choose = (type, label) =>
@@ -245,16 +248,13 @@ export class EventsView {
           icon(this.paused ? "resume" : "pause"),
           this.paused ? `Continue (${counted(this.waiting.length, "new event")})` : "Pause",
         ),
+        secretsButton(shown),
       ),
       this.failure && h("p", { class: "empty" }, this.failure),
       !this.failure &&
         !shown.length &&
         h("p", { class: "empty" }, "No recent changes. New ones appear here by themselves."),
-      h(
-        "ol",
-        { class: "events" },
-        shown.map((event) => this.#event(event)),
-      ),
+      h("ol", { class: "events" }, shown),
     );
   }
 

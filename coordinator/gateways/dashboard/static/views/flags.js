@@ -25,6 +25,7 @@ import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { stringify } from "../lib/json.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
+import { masked, maskedText } from "../lib/secrets.js";
 import { ago, counted, duration, inLine, number } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { mayWrite, mayWriteSome } from "../server/account.js";
@@ -250,7 +251,7 @@ export class FlagsView extends SplitView {
           "section",
           null,
           h("h2", null, "Rule"),
-          showValue(toUtf8(textOfRule(flag.rule)), "text", true, () => {}),
+          showValue(toUtf8(maskedText(textOfRule(flag.rule))), "text", true, () => {}),
         ),
       flag.type !== "boolean" &&
         h(
@@ -262,7 +263,7 @@ export class FlagsView extends SplitView {
             { class: "variants" },
             Object.keys(variants).map((name) => [
               h("dt", null, inLine(name)),
-              h("dd", { class: "code" }, inLine(textOfValue(variants[name]))),
+              h("dd", { class: "code" }, inLine(masked(name, textOfValue(variants[name])))),
             ]),
           ),
         ),
@@ -277,7 +278,7 @@ export class FlagsView extends SplitView {
             { class: "variants" },
             Object.entries(metadata).map(([name, text]) => [
               h("dt", null, inLine(name)),
-              h("dd", null, inLine(String(text))),
+              h("dd", null, inLine(masked(name, String(text)))),
             ]),
           ),
         ),

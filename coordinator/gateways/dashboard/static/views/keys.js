@@ -7,6 +7,7 @@ import { Tree } from "../keys/tree.js";
 import { h, oncePerFrame, render } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { folderOf, keyFromUrl, keyIn, keyToUrl } from "../lib/keys.js";
+import { secretsButton } from "../lib/secrets.js";
 import { showKey } from "../lib/text.js";
 import { VirtualList } from "../lib/virtual_list.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
@@ -192,6 +193,7 @@ export class KeysView {
   #draw() {
     const { search, pane } = this;
     this.treeElement.hidden = !!search;
+    const hits = search?.view(pane instanceof KeyPane ? pane.key : "");
     render(
       this.main,
       h(
@@ -214,7 +216,7 @@ export class KeysView {
               oninput: (event) => this.#type(event.target.value),
             }),
           ),
-          search && [this.#scope(search), search.view(pane instanceof KeyPane ? pane.key : "")],
+          search && [this.#scope(search), secretsButton(hits), hits],
           // The tree stays in the DOM during a search, so that it keeps its scroll position.
           this.treeElement,
         ),

@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
+import { maskedText } from "../lib/secrets.js";
 import { number } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
 
@@ -106,7 +107,7 @@ export class Listing {
    * @param {Record<string, number>} counts
    * @param {(value: string) => string} [show]
    */
-  counted(label, name, all, counts, show = (value) => value.slice(0, 60)) {
+  counted(label, name, all, counts, show = (value) => maskedText(value).slice(0, 60)) {
     const values = Object.keys(counts).sort();
     if (!values.length && !this.text(name)) return null;
     /** @type {(value: string) => [string, string]} */

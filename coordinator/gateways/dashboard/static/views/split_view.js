@@ -2,6 +2,7 @@
 
 import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
+import { secretsButton } from "../lib/secrets.js";
 import { counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
@@ -221,13 +222,14 @@ export class SplitView {
 
   #draw() {
     if (this.showsTable) {
+      const content = this.rows ? this.table() : nothing(this.failure || "Loading …");
       const heading = h(
         "div",
         { key: "heading", class: "heading" },
         h("h1", null, this.kind.title),
+        secretsButton(content),
         this.creation(),
       );
-      const content = this.rows ? this.table() : nothing(this.failure || "Loading …");
       render(this.main, h("div", { key: "table", class: "page" }, heading, content));
       return;
     }
@@ -332,6 +334,9 @@ export class SplitView {
   }
 
   #chosen() {
+    const content = this.item
+      ? this.detail()
+      : h("p", { class: "empty" }, this.failure || "Loading …");
     return [
       h(
         "header",
@@ -347,8 +352,9 @@ export class SplitView {
         ),
         h("h1", { tabindex: -1 }, inLine(this.label(this.name))),
         this.summary(),
+        secretsButton(content),
       ),
-      this.item ? this.detail() : h("p", { class: "empty" }, this.failure || "Loading …"),
+      content,
     ];
   }
 }

@@ -1,6 +1,7 @@
 /** A view with one or more tabs. The current tab reloads every few seconds, or when its keys change. */
 
 import { h, oncePerFrame, render } from "../lib/dom.js";
+import { secretsButton } from "../lib/secrets.js";
 import { linkTo } from "../routes.js";
 import { connection } from "../server/connection.js";
 import { showMissing } from "../server/secondary.js";
@@ -117,20 +118,26 @@ export class TabView {
         },
         tab.title,
       );
+    const content = data ? page.draw(data, listing) : nothing(this.failure || "Loading …");
     const several = this.tabs.length > 1;
     render(
       this.main,
       h(
         "div",
         { class: "page" },
-        h("h1", { class: several ? "only-read-aloud" : null }, this.tab.title),
-        several && h("nav", { class: "actions", "aria-label": "Parts" }, this.tabs.map(link)),
+        h(
+          "div",
+          { class: "heading" },
+          h("h1", { class: several ? "only-read-aloud" : null }, this.tab.title),
+          several && h("nav", { class: "actions", "aria-label": "Parts" }, this.tabs.map(link)),
+          secretsButton(content),
+        ),
         h(
           "div",
           { key: this.place, class: "stack" },
           page.head?.(listing),
           showMissing(data?.missing),
-          data ? page.draw(data, listing) : nothing(this.failure || "Loading …"),
+          content,
         ),
       ),
     );

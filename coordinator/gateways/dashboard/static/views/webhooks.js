@@ -5,6 +5,7 @@ import { changeButton } from "../controls.js";
 import { attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { keyIn } from "../lib/keys.js";
+import { maskedText, maskedUrl } from "../lib/secrets.js";
 import { badge, below, clipped, part, properties, table } from "../lib/table.js";
 import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
@@ -23,7 +24,7 @@ function scopeOf(webhook) {
 
 const stateOf = ({ state, error, since, gone, retry }) => [
   badge(state, COLOURS[state]),
-  error && below(clipped(error), ", since ", when(since)),
+  error && below(clipped(maskedText(error)), ", since ", when(since)),
   gone && below("The target says that it is gone for good."),
   retry && below("The target asks for a pause until ", when(retry), "."),
 ];
@@ -31,7 +32,7 @@ const stateOf = ({ state, error, since, gone, retry }) => [
 const resultOf = ({ accepted, status, error }) =>
   accepted
     ? [badge("accepted", "good"), below(`status ${status}`)]
-    : [badge("failed", "bad"), below(inLine(error))];
+    : [badge("failed", "bad"), below(inLine(maskedText(error)))];
 
 /**
  * Returns the buttons of a webhook. They need no rights check: the node sends only webhooks that the user may change.
@@ -50,7 +51,9 @@ function buttonsOf({ id, state }, changed) {
         {},
         { readOnly: true },
       );
-      const text = accepted ? "The target accepted the test." : `The test failed: ${error}`;
+      const text = accepted
+        ? "The target accepted the test."
+        : `The test failed: ${maskedText(error)}`;
       notify(text, { failed: !accepted });
     });
   const remove = () =>
@@ -58,7 +61,7 @@ function buttonsOf({ id, state }, changed) {
       const { url, etag } = await read(path);
       return {
         title: "Delete this webhook",
-        text: ["No more changes are sent to ", h("code", null, inLine(url)), "."],
+        text: ["No more changes are sent to ", h("code", null, () => inLine(maskedUrl(url))), "."],
         action: "Delete",
         danger: true,
         etag,
@@ -83,7 +86,7 @@ const WEBHOOK = {
     h(
       "div",
       { class: "heading" },
-      h("h2", null, inLine(webhook.url)),
+      h("h2", null, inLine(maskedUrl(webhook.url))),
       h("div", { class: "actions" }, buttonsOf(webhook, listing.load)),
     ),
     properties([
@@ -110,7 +113,7 @@ const WEBHOOK = {
 };
 
 const linkOf = ({ id, url }) =>
-  h("a", { href: linkTo("webhooks", { id: encodeURIComponent(id) }) }, clipped(url));
+  h("a", { href: linkTo("webhooks", { id: encodeURIComponent(id) }) }, clipped(maskedUrl(url)));
 
 /** @type {import("./tab_view.js").Tab} */
 const WEBHOOKS = {
