@@ -4,6 +4,7 @@ import aiohttp
 import pytest
 
 from coordinator.features.configuration import reading
+from coordinator_common.masking import MASK
 from tests.unit.gateways.rest.conftest import Rest
 
 
@@ -38,6 +39,16 @@ async def test_documents_and_what_a_program_gets(rest: Rest) -> None:
     }
     unresolved = await rest.get("/config/orders/merged?profile=prod&placeholders=1")
     assert unresolved.json["settings"]["url"] == "http://x:${port}"
+
+
+async def test_masks_follow_placeholders_and_come_only_on_request(rest: Rest) -> None:
+    await rest.store("/config/orders/default.yaml", b"password: x\ncopy: a-${password}\nport: 1.10")
+    path = "/config/orders/merged"
+    assert "masked" not in str((await rest.get(path)).json)
+    found = (await rest.get(f"{path}?masks=1")).json["properties"]
+    assert [each.get("masked") for each in found.values()] == [MASK, f"a-{MASK}", None]
+    assert found["copy"]["value"] == "a-x"
+    assert (await rest.get(f"{path}?masks=1&wait=1")).status == 400
 
 
 async def test_errors_say_where(rest: Rest) -> None:
