@@ -13,7 +13,7 @@ import click
 from coordctl import arguments, output
 from coordctl.options import options, shared_options, warn
 from coordctl.password_change import change_password
-from coordctl.passwords import password_file, read_password
+from coordctl.passwords import password_file, read_password, read_secret
 from coordctl.permissions import (
     beyond,
     chosen,
@@ -60,7 +60,8 @@ def show_names(field: str, names: tuple[str, ...]) -> None:
 @click.option(
     "--jwt-file",
     type=click.File("rb"),
-    help="Logs a CI job in with the JWT of its provider, which is read from this file; - is standard input.",
+    metavar="FILE",
+    help="Log a CI job in with its provider's JWT, from this file, or from standard input if FILE is -.",
 )
 @shared_options
 def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO | None) -> None:
@@ -72,8 +73,7 @@ def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO |
     if jwt_file is not None:
         if name or password_file:
             raise click.UsageError("--jwt-file takes neither a user's name nor a password")
-        if not (jwt := jwt_file.read(1 << 20).decode("utf-8-sig", "replace").strip()):
-            raise click.UsageError("the file of --jwt-file is empty")
+        jwt = read_secret(jwt_file, "JWT").strip()
         with options().connect() as client:
             return _keep(client.issue_job_token(jwt))
     given, password = options().credentials

@@ -24,11 +24,15 @@ def read_password(file: BinaryIO | None, question: str, *, new: bool = False) ->
     if file is None and sys.stdin.isatty():
         typed: str = click.prompt(question, hide_input=True, confirmation_prompt=new, err=True)
         return typed
-    source = file or sys.stdin.buffer
+    return read_secret(file or sys.stdin.buffer, "password")
+
+
+def read_secret(source: BinaryIO, what: str) -> str:
+    """Returns the first line of a file, which must not be empty."""
     try:
-        password = first_line(source)
+        secret = first_line(source)
     except InvalidDocument as error:
         raise click.UsageError(f"{arguments.name_of(source)}: {error}") from None
-    if not password:
-        raise click.UsageError("the password is missing: the first line is empty")
-    return password
+    if not secret:
+        raise click.UsageError(f"the {what} is missing: the first line is empty")
+    return secret

@@ -78,7 +78,7 @@ def unavailable(url: str, why: str) -> RequestError:
     return RequestError(
         Status.UNAVAILABLE,
         "PROVIDER_UNAVAILABLE",
-        f"the provider gave no usable answer at {url}: {why[:300]}. Try again later, or log in with a password",
+        f"the provider gave no usable answer at {url}: {why[:300]}. Try again later",
         {"applied": "no"},
     )
 

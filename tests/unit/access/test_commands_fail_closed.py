@@ -11,7 +11,6 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.state import accounts, commands
 from coordinator.state.commands import (
-    AccountChange,
     AddUser,
     ChangeAccounts,
     Command,
@@ -20,6 +19,7 @@ from coordinator.state.commands import (
     FreeCounters,
     LeaderCommand,
     LeaderElected,
+    LocalChange,
     Op,
     Put,
     RemoveZnodes,
@@ -123,7 +123,7 @@ async def test_the_gate_refuses_it(command):
 
 def test_every_change_of_accounts_can_be_applied():
     # `AddUser` also needs the revision of the store, so `Accounts` handles it before the table.
-    assert {*accounts._CHANGES, AddUser, SetRoles} == set(get_args(AccountChange))
+    assert {*accounts._CHANGES, AddUser, SetRoles} == set(get_args(LocalChange))
 
 
 def test_the_audit_log_refuses_what_it_cannot_describe():

@@ -51,7 +51,7 @@ READING = {
     *("CHECK_WATCHES", "REMOVE_WATCHES", "MULTI_READ", "AUTH", "SET_WATCHES", "SET_WATCHES2"),
     *("SASL", "GET_EPHEMERALS", "GET_ALL_CHILDREN_NUMBER", "ADD_WATCH", "WHO_AM_I"),
     *("POST /login", "POST /check/config", "POST /check/flag", "POST /flags/{key}/explain"),
-    *("POST acl/templated-policy/preview/*", "POST /logout", "Follow"),
+    *("POST acl/templated-policy/preview/*", "POST /logout", "POST /login/job", "Follow"),
 }
 WITHOUT_KEYS = ("Auth", "Cluster", "Maintenance", "Quotas", "Webhooks", "Channel", "Subscribers")
 """The gRPC services that can't name a key of the catalog. They get an empty request."""

@@ -49,6 +49,8 @@ def test_nothing_changes_before_the_upgrade_and_no_local_user_is_taken_over():
     cluster.change(c.SetSignOn(CONFIG))
     assert "somebody else" in cluster.sign_on(1).message
     assert cluster.accounts.user(name(1)).roles == ()
+    for local in "sso", "sso~ann", "job~nightly~2":
+        assert cluster.change(c.AddUser(local)) == Done()
 
 
 def test_a_login_that_was_verified_under_another_configuration_is_refused():
