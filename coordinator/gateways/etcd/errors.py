@@ -157,6 +157,8 @@ def error(failure: Failure) -> RequestError:
     make = _FAILURES.get(failure.code)
     if make is not None:
         return make()
+    if failure.code is Code.SIGN_ON:
+        return EtcdError(Status.FAILED_PRECONDITION, failure.message, failure.code.name)
     return EtcdError(Status.RESOURCE_EXHAUSTED, failure.message, failure.code.name)
 
 
