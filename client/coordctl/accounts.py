@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from coordctl import arguments, output
+from coordctl import arguments, device_login, output
 from coordctl.options import options, shared_options, warn
 from coordctl.password_change import change_password
 from coordctl.passwords import password_file, read_password, read_secret
@@ -69,6 +69,9 @@ def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO |
 
     Stores a login token for the nodes in --endpoints, in a file that only you can read. The token is valid until it
     expires, you log out, or the password is changed.
+
+    If neither NAME, --user, the context nor $COORDINATOR_USER names a user, it uses single sign-on: it prints a code,
+    and waits until you have confirmed that in a browser.
     """
     if jwt_file is not None:
         if name or password_file:
@@ -79,7 +82,9 @@ def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO |
     given, password = options().credentials
     name = name or given or os.environ.get(USER_VARIABLE)
     if not name:
-        raise click.UsageError("the name of the user is missing")
+        if password_file or password is not None:
+            raise click.UsageError("the name of the user is missing")
+        return _keep(device_login.sign_on())
     if password is None or name != given:
         password = read_password(password_file, f"Password of {name}")
     with options().connect(name, password) as client:

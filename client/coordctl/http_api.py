@@ -1,9 +1,10 @@
-"""Reads from the nodes' HTTP API what their gRPC API does not offer.
+"""Asks the nodes' HTTP API for what their gRPC API does not offer.
 
 The requests use HTTP/2, as the client's calls do, so that they also pass a load balancer that is set up for gRPC.
 """
 
 import contextlib
+import json
 import socket
 import time
 from collections.abc import Mapping
@@ -77,22 +78,37 @@ class HttpApi:
         except CallFailed as failed:
             raise error_of(failed.failure, safe=True) from None
 
-    def _attempt(self, endpoint: str, target: str, timeout_s: float) -> dict[str, Any]:
-        """Asks one node. Raises CallFailed."""
+    def post(self, path: str, document: object, extra_s: float) -> dict[str, Any]:
+        """Sends a document, or nothing for None, to one node. After a failure, the next request goes to another node.
+
+        The node may take `extra_s` longer than the timeout. The request must be one that does no harm if repeated.
+        """
+        endpoint, timeout_s = self._connection.endpoint, self._connection.timeout_s + extra_s
+        content = b"" if document is None else json.dumps(document).encode()
+        try:
+            return self._attempt(endpoint, f"/api/v1{path}", timeout_s, content)
+        except CallFailed as failed:
+            self._connection.leave(endpoint)
+            raise error_of(failed.failure, safe=True) from None
+
+    def _attempt(
+        self, endpoint: str, target: str, timeout_s: float, content: bytes | None = None
+    ) -> dict[str, Any]:
+        """Asks one node, with POST if there is `content`. Raises CallFailed."""
         tls, ends_s = self._tls, time.monotonic() + timeout_s
         fields = {
-            ":method": "GET",
+            ":method": "GET" if content is None else "POST",
             ":scheme": "https" if tls else "http",
             ":path": target,
             ":authority": (tls and tls.server_name) or endpoint,
             # Without a length, the node expects a body, and denies such a request to an anonymous caller.
-            "content-length": "0",
+            "content-length": str(len(content or b"")),
         }
         if token := self._connection.login.token:
             fields["authorization"] = f"Bearer {token}"
         try:
-            with _connect(endpoint, tls, timeout_s) as connected:
-                status, body = _exchange(connected, fields, ends_s)
+            with _connect(endpoint, tls, min(timeout_s, self._connection.timeout_s)) as connected:
+                status, body = _exchange(connected, fields, content or b"", ends_s)
         except TimeoutError:
             late = f"no answer from {endpoint} in time; {NEEDS_HTTP}"
             raise CallFailed(Failure(Code.DEADLINE_EXCEEDED, late)) from None
@@ -121,13 +137,13 @@ def _connect(endpoint: str, tls: Secured | None, timeout_s: float) -> socket.soc
 
 
 def _exchange(
-    connected: socket.socket, fields: Mapping[str, str], ends_s: float
+    connected: socket.socket, fields: Mapping[str, str], content: bytes, ends_s: float
 ) -> tuple[int, bytes]:
-    """Sends a request without a body, and returns the status and the body of the reply. Raises OSError."""
+    """Sends a request, and returns the status and the body of the reply. Raises OSError."""
     protocol = http2.ClientConnection(LIMITS, http2.Counters())
     protocol.begin()
     head = http2.encode_block([(name.encode(), value.encode()) for name, value in fields.items()])
-    protocol.send_request(head, b"")
+    protocol.send_request(head, content)
     status, body = 0, bytearray()
     while (left_s := ends_s - time.monotonic()) > 0:
         connected.settimeout(left_s)

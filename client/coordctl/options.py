@@ -19,6 +19,7 @@ from coordctl.output import Printer
 from coordctl.passwords import read_password
 from coordinator_client import Client, Tls, connect, errors
 from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._sync.core.login import STORED_TOKEN_ENDED
 from coordinator_client._transport.credentials import (
     PASSWORD_VARIABLE,
     TOKEN_FILE_VARIABLE,
@@ -78,6 +79,7 @@ EXIT_CODES: tuple[tuple[type[errors.CoordinatorError], int], ...] = (
 )
 
 NEXT_STEPS = {
+    "LOGIN_REQUIRED": "`coordctl login` logs in, also after a login has expired",
     "ROOT_MISSING": "create it with `coordctl user add root` and `coordctl user grant root root`",
     "ROOT_ROLE_MISSING": "grant the role with `coordctl user grant root root`",
     "USER_NOT_FOUND": "`coordctl user list` shows the users, and `coordctl user add NAME` creates one",
@@ -157,7 +159,9 @@ def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
 def _next_step(error: errors.CoordinatorError) -> str:
     if isinstance(error, errors.LockTaken):
         return "`coordctl locks` shows who holds it"
-    return NEXT_STEPS.get(error.reason, "") if isinstance(error, errors.RequestRefused) else ""
+    if not isinstance(error, errors.RequestRefused) or str(error) == STORED_TOKEN_ENDED:
+        return ""
+    return NEXT_STEPS.get(error.reason, "")
 
 
 @dataclass

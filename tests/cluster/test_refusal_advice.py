@@ -23,6 +23,7 @@ from coordctl.commands import root
 from coordinator.tools.localcluster.cluster import ClusterError
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import Client, CoordinatorError, connect
+from coordinator_client._transport.credentials import StoredTokens
 from coordinator_common.certificates import revoked
 from scripts.environment import ROOT
 from tests.consul.servers import Api, real_consul
@@ -208,6 +209,16 @@ def ended_login(user):
     user.is_refused(lambda: user.enter_context(client.watch("/a", start_revision=1)).next(30))
     user.follows("root")
     assert user.repeats()
+
+
+@case("also after a login has expired")
+def expired_login(user):
+    user.turns_authentication_on()
+    user.patch.setenv("COORDINATOR_TOKENS", "tokens.json")
+    StoredTokens().store(user.cluster.endpoints, "root", "expired", 0)
+    user.is_refused("coordctl put /a 1")
+    user.follows("root")
+    user.repeats()
 
 
 @case("there is no context")

@@ -88,6 +88,7 @@ BY_FOLDER = (
     Part("docs", ("tests/test_docs.py",), processes=1),
     Part("guides", ("tests/guides",), slices=9, needs=("memcached", "patroni")),
     Part("dashboard", ("tests/dashboard",), slices=30, processes=1, needs=("browser",)),
+    Part("sign-on", ("tests/sign_on",), processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=30),
     Part("push", ("tests/cluster/push",), slices=8, needs=("browser",)),
     Part("upgrades", ("tests/faults/test_last_release.py", "tests/old_data"), by_file=False),

@@ -55,6 +55,7 @@ def test_commits_choose_every_slice():
         "day",
         "monitoring",
         "model",
+        "sign-on",
         "systemd",
         "upgrades",
     }

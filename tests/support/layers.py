@@ -110,7 +110,7 @@ PACKAGES = {
     ),
     "access.sign_on": allow(
         "errors net.rpc net.outbound audit access.tokens state.accounts state.sign_on " + NODE,
-        "aiohttp cryptography jwt msgspec yarl coordinator_common.sign_on",
+        "aiohttp cryptography jwt msgspec oauthlib yarl coordinator_common.sign_on",
     ),
     "catalog": allow(
         "audit.entries naming node.messages state.decisions state.former_rights "

@@ -14,6 +14,7 @@ from coordinator.gateways.rest import (
     search,
     services,
     sessions,
+    sign_on_flows,
     subscribers,
     subtrees,
     transactions,
@@ -37,6 +38,7 @@ from coordinator.state.model import SYSTEM
 
 ENDPOINTS = (
     *accounts.ENDPOINTS,
+    *sign_on_flows.ENDPOINTS,
     *users.ENDPOINTS,
     *user_changes.ENDPOINTS,
     *keys.ENDPOINTS,

@@ -52,6 +52,8 @@ READING = {
     *("SASL", "GET_EPHEMERALS", "GET_ALL_CHILDREN_NUMBER", "ADD_WATCH", "WHO_AM_I"),
     *("POST /login", "POST /check/config", "POST /check/flag", "POST /flags/{key}/explain"),
     *("POST acl/templated-policy/preview/*", "POST /logout", "POST /login/job", "Follow"),
+    *("POST /sign-on/browser", "POST /sign-on/browser/finish"),
+    *("POST /sign-on/device", "POST /sign-on/device/finish"),
 }
 WITHOUT_KEYS = ("Auth", "Cluster", "Maintenance", "Quotas", "Webhooks", "Channel", "Subscribers")
 """The gRPC services that can't name a key of the catalog. They get an empty request."""

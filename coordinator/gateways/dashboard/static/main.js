@@ -6,6 +6,7 @@ import { currentRoute } from "./routes.js";
 import { account, identify } from "./server/account.js";
 import { connection } from "./server/connection.js";
 import { credentials, endIfUserLeft } from "./server/credentials.js";
+import { finishSignOn } from "./server/sign_on.js";
 import { Shell } from "./shell.js";
 import { listenForShortcuts, setShortcuts } from "./shortcuts.js";
 import { offeredViews, VIEWS } from "./views/all.js";
@@ -32,7 +33,8 @@ function show() {
   const Wanted = user.enabled && !user.user ? LoginView : Offered;
   shell.select(route.view);
   if (kind !== Wanted) {
-    if (Wanted === LoginView) document.querySelectorAll("dialog").forEach((each) => each.close());
+    if (Wanted === LoginView)
+      document.querySelectorAll("dialog").forEach((each) => each.close());
     view?.close();
     render(main);
     main.className = route.view;
@@ -61,12 +63,17 @@ async function start() {
       await identify();
       break;
     } catch (error) {
-      const { message, status } = /** @type {import("./server/api.js").Failure} */ (error);
+      const { message, status } =
+        /** @type {import("./server/api.js").Failure} */ (error);
       // After a 401, the refused token has been discarded, so retry at once without showing an error.
-      if (status !== 401) render(main, h("p", { class: "empty" }, message, " Trying again …"));
-      await new Promise((resolve) => setTimeout(resolve, status === 401 ? 0 : RETRY_MS));
+      if (status !== 401)
+        render(main, h("p", { class: "empty" }, message, " Trying again …"));
+      await new Promise((resolve) =>
+        setTimeout(resolve, status === 401 ? 0 : RETRY_MS),
+      );
     }
   }
+  await finishSignOn();
   // Show no view until it is known whether the node's data is up to date.
   await connection.start();
   let { state } = connection.value;

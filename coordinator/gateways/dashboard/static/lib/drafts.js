@@ -17,7 +17,12 @@ export function discardDrafts() {
   for (const drafts of kinds) drafts.clear();
 }
 
+/** Returns whether any editor has unsaved changes. */
+export const hasDrafts = () =>
+  kinds.some((drafts) =>
+    [...drafts.values()].some((editor) => editor.isChanged),
+  );
+
 window.addEventListener("beforeunload", (event) => {
-  const editors = kinds.flatMap((drafts) => [...drafts.values()]);
-  if (editors.some((editor) => editor.isChanged)) event.preventDefault();
+  if (hasDrafts()) event.preventDefault();
 });

@@ -2,19 +2,37 @@
 
 import { h, render } from "../lib/dom.js";
 import { logIn } from "../server/account.js";
+import { beginSignOn, isSignOnOffered, signOn } from "../server/sign_on.js";
 
 export class LoginView {
   /** @param {HTMLElement} main */
   constructor(main) {
     this.main = main;
-    this.failure = "";
-    this.busy = false;
+    this.failure = signOn.failure;
+    signOn.failure = "";
+    this.busy = this.closed = this.offersSignOn = false;
     this.#draw();
+    this.load();
   }
 
   show() {}
 
-  close() {}
+  close() {
+    this.closed = true;
+  }
+
+  async load() {
+    this.offersSignOn = await isSignOnOffered().catch(() => this.offersSignOn);
+    this.#draw();
+  }
+
+  async #signOn() {
+    this.failure = await beginSignOn().then(
+      () => "",
+      (error) => error.message,
+    );
+    this.#draw();
+  }
 
   /** @param {SubmitEvent} event */
   async #submit(event) {
@@ -33,13 +51,18 @@ export class LoginView {
   }
 
   #draw() {
+    if (this.closed) return;
     render(
       this.main,
       h(
         "form",
         { class: "login", onsubmit: (event) => this.#submit(event) },
         h("h1", null, "Log in"),
-        h("p", { class: "quiet" }, "With the user and password that you use for coordctl."),
+        h(
+          "p",
+          { class: "quiet" },
+          "With the user and password that you use for coordctl.",
+        ),
         h(
           "label",
           null,
@@ -70,6 +93,12 @@ export class LoginView {
           { class: "primary", disabled: this.busy },
           this.busy ? "Logging in …" : "Log in",
         ),
+        this.offersSignOn &&
+          h(
+            "button",
+            { key: "sign-on", type: "button", onclick: () => this.#signOn() },
+            "Single sign-on",
+          ),
       ),
     );
   }
