@@ -90,7 +90,7 @@ table   0  config show shop
 none    2  config show broken
 none    0  config faults broken
 none    0  config faults braces
-masks   0  config history shop
+events  0  config history shop
 masks   0  config diff shop {first}
 masks   0  config set shop db.password=SECRET-2
 masks   0  config set shop --json 'mail={{"url": "smtp://a:SECRET@h"}}'
@@ -151,7 +151,7 @@ none    3  member promote nobody
 none    3  member remove nobody
 none    3  member replace nobody 127.0.0.1:{port}
 none    3  member update-address nobody 127.0.0.1:{port}
-none    2  member add new no:address
+none    1  member add {node} 127.0.0.1:{port}
 none    3  move-leader nobody
 none    0  snapshot save backup
 none    0  upgrade finalize
@@ -177,7 +177,7 @@ none    0  auth status
 none    0  auth explain ann read /app/password
 none    0  access apply access.yaml
 none    0  access export
-none    0  token create ann --secret-file token
+value   0  token create ann --secret-file token
 none    0  token list
 none    3  token revoke 0123456789abcdef
 none    2  cert revoke password
@@ -203,6 +203,7 @@ SHOWN = {
     "data": {"json": "always"},
     "table": {"table": "on request", "json": "always"},
     "masks": {"table": "on request", "json": "on request"},
+    "events": {"json": "on request"},
     "lines": {"table": "on request"},
 }
 """When each kind of command prints the secret, by the format of its output."""
@@ -260,13 +261,19 @@ def plant(client, port):
     client.register(
         "shop", "127.0.0.1", port, id="one", metadata={"db": f"a://u:{SECRET}@h"}
     ).open()
-    client.lock("job", value=f"token={SECRET}").acquire()
+    client.election("job").campaign(f"token={SECRET}")
     wait_until(lambda: client.webhook(hook.id).error, 30)
     session = client.session(600, metadata={"api-key": SECRET}).open().id
     flag = shlex.quote(json.dumps(FLAG))
-    return dict(
-        url=url, hook=hook.id, first=first, revision=revision, session=session, flag=flag, port=port
-    )
+    return {
+        "url": url,
+        "hook": hook.id,
+        "first": first,
+        "revision": revision,
+        "session": session,
+        "flag": flag,
+        "port": port,
+    }
 
 
 @pytest.mark.full
@@ -297,7 +304,7 @@ def test_the_secret_is_only_where_it_was_asked_for(
             faults.append(f"{shlex.join(words)} has a mask in place of data")
 
     with connect(cluster.endpoints, timeout_s=30) as client, ThreadPoolExecutor() as pool:
-        values = plant(client, port) | {"endpoints": endpoints}
+        values = plant(client, port) | {"endpoints": endpoints, "node": cluster.nodes[0].name}
         for kind, code, line in ROWS:
             words = shlex.split(line.replace("SECRET", SECRET).format_map(values))
             if words[0] == "subscribe":
