@@ -180,7 +180,7 @@ def show(
     try:
         merged = Merged(find_sources(((kv.key, kv.value) for kv in kvs), request))
         properties, settings = merged.properties, merged.settings(merged.value_for_json)
-        masked = merged.masked()
+        masked = {} if options().printer.as_json else merged.masked()
     except InvalidDocument as error:
         raise InvalidArgument(str(error)) from None
     known = {place.profile for kv in kvs if (place := place_of(kv.key)) is not None}

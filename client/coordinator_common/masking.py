@@ -10,6 +10,7 @@ takes linear time: a repetition is bounded, or can't run over the place where th
 
 import json
 import re
+from functools import lru_cache
 
 MASK = "••••••••"
 
@@ -147,6 +148,7 @@ def _below(parent: str, name: str) -> str:
     return (" secret " if SECRET_WORD.search(words) else " ") + words[-60:]
 
 
+@lru_cache(maxsize=1024)
 def _is_secret(words: str) -> bool:
     if SECRET_WORD.search(words):
         return not ABOUT_SECRET.search(words)
@@ -156,6 +158,8 @@ def _is_secret(words: str) -> bool:
 def _mask(words: str, text: str, depth: int = 0) -> str:
     if _is_secret(words):
         return text if HARMLESS.search(text.strip()) else LINE.sub(MASK, text)
+    if len(text) < 14 and text.replace(".", "").isalnum():
+        return text  # Most values are like this, and too short for any shape.
     if "\n" not in text and ABOUT_SECRET.search(words):
         words = " "
     if depth < _DEPTH_MAX and _is_json(text):

@@ -1,8 +1,11 @@
 """Plants one secret in a cluster, runs every command of `coordctl`, and finds it only where it was asked for."""
 
 import json
+import os
 import re
 import shlex
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -110,6 +113,12 @@ lines   0  config push folder --dry-run --overwrite
 lines   0  config push folder --dry-run --overwrite --show-values
 none    0  config push folder --overwrite
 none    0  config pull pulled --application shop
+none    0  config run shop --env PASSWORD=db.password -- true
+none    0  config keygen old
+none    0  config keygen new
+none    0  put /config/shop/sealed/plain SECRET
+none    0  config set shop plain --sealed --public-key old.pub -p sealed
+none    0  config reseal shop --old-key old.key --public-key new.pub
 
 none    0  flag import flag.json --dry-run
 none    0  flag import flag.json
@@ -295,7 +304,7 @@ def test_the_secret_is_only_where_it_was_asked_for(
     runner, faults = CliRunner(env=variables, catch_exceptions=False), []
 
     def run(words, code, expected):
-        done = runner.invoke(root, ["-o", format, "--timeout", "30", *words])
+        done = runner.invoke(root, ["-o", format, "--timeout", "30", *words], input=SECRET)
         if done.exit_code != code or (SECRET in done.output) != expected:
             faults.append(f"{shlex.join(words)}: exit code {done.exit_code}: {done.output[:600]}")
         if MASK in done.stdout and "--show-secrets" not in done.stderr:
@@ -309,6 +318,13 @@ def test_the_secret_is_only_where_it_was_asked_for(
             words = shlex.split(line.replace("SECRET", SECRET).format_map(values))
             if words[0] == "subscribe":
                 pool.submit(wait_until, lambda: client.publish("news", f"password={SECRET}"), 30)
+            if words[:2] == ["config", "run"]:  # This command replaces its process.
+                command = [sys.executable, "-m", "coordctl", *words]
+                said = subprocess.check_output(
+                    command, env=os.environ | variables, stderr=subprocess.STDOUT
+                )
+                assert SECRET.encode() not in said
+                continue
             when = SHOWN[kind].get(format)
             run(words, int(code), when == "always")
             if when == "on request":
