@@ -203,7 +203,7 @@ def visit_route(page, route):
 
 
 def test_no_page_or_dialog_shows_it_unasked(page):
-    routes, known, pressed, previews = ["#/cluster"], {"#/cluster"}, [], set()
+    routes, known, pressed, previews = ["#/cluster", "#/keys?folder=/shop/"], set(), [], set()
     page.evaluate("window.frozen = true")
     for route in routes:
         found = page.evaluate(EXPLORE, [route, pressed])
@@ -266,7 +266,7 @@ def test_a_page_shows_it_on_request(page, planted, route):
 )
 def test_a_dialog_shows_it_on_request(page, planted, route, button):
     visit_route(page, f"#/{route.format(**planted)}")
-    page.get_by_role("button", name=button).click()
+    page.get_by_role("button", name=button).last.click()
     reveals(page, "dialog")
     check_view(page, f"secrets-dialog-{button.split()[0]}")
     assert not leaks(page)
