@@ -95,7 +95,7 @@ def target():
 
 
 def test_webhook_with_its_last_deliveries(page, root, nodes, target):
-    url = f"http://127.0.0.1:{target.server_port}/{'hook' * 50}"
+    url = f"http://127.0.0.1:{target.server_port}/{'hook/' * 40}"
     wanted = json.dumps({"url": url, "prefix": "/shop/"}).encode()
     headers = {"Authorization": f"Bearer {root.issue_token('ann', 'top').token}"}
     urlopen(Request(f"http://{nodes.nodes[0].client}/api/v1/webhooks", wanted, headers)).close()

@@ -212,6 +212,7 @@ WITHOUT_PREVIEW = {
         "Revoke a token",
     ],
     "config/documents.js": ["New application, or New document"],
+    "config/seal.js": ["Seal a value"],
     "keys/folder_pane.js": ["New key"],
     "keys/moving.js": ["Export"],
     "services/actions.js": ["An instance can't be resumed"],
