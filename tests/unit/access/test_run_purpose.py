@@ -102,6 +102,8 @@ async def test_what_changes_a_setting_or_flag_for_the_owner_is_refused_to_the_pr
             for write in writes():
                 await coordctl("root", "del /config/shop/ --prefix")
                 await teams.put("root", FLAG, GATED)
+                if "flag on" in write or "/api/v1/flags/shop.sale/on" in write:
+                    await teams.do("root", "POST", "/api/v1/flags/shop.sale/off")
                 await teams.put("root", SETTING, {"port": 79})
                 first = teams.node.state.revision
                 await teams.put("root", SETTING, {"port": 80})
@@ -110,7 +112,7 @@ async def test_what_changes_a_setting_or_flag_for_the_owner_is_refused_to_the_pr
                     faults.append(("the program may", write))
                 if not await attempt("owner", write, first) or stored() == before:
                     faults.append(("the owner may not", write))
-    assert faults == []
+    assert not faults, "\n".join(map(str, faults))
 
 
 def test_run_is_app_without_writing_settings_and_flags():
