@@ -52,7 +52,8 @@ class Part(NamedTuple):
 
     def after_head(self, key: bytes, layout: Layout) -> str | None:
         """Strips the part of the pattern before `{name}` from a key. Returns None if the key lacks that prefix."""
-        head = Part(self.access, self.pattern.partition("{name}")[0]).keys("", layout).key
+        text = self.pattern.partition("{name}")[0].removesuffix("*")
+        head = Part(self.access, text).keys("", layout).key if "{" in text else text.encode()
         return key[len(head) :].decode(errors="surrogateescape") if key.startswith(head) else None
 
 

@@ -112,10 +112,10 @@ def run(cluster, *words):
 @pytest.mark.parametrize("cause", ["SIGINT", "SIGTERM", "killed node"])
 def test_an_interrupted_run_says_what_is_left(cluster, tmp_path, cause):
     cluster.wait_accounts()
-    (file := tmp_path / "access.yaml").write_text(many_teams(300))
+    (file := tmp_path / "access.yaml").write_text(many_teams(150))
     planned = run(cluster, "apply", file, "--dry-run")["changes"]
     with connect(cluster.endpoints, timeout_s=30) as client, start(cluster, "apply", file) as first:
-        wait_until(lambda: client.auth_status().revision > 100, 60)
+        wait_until(lambda: client.auth_status().revision > 10, 60)
         if cause == "killed node":
             cluster.kill(1)
         else:

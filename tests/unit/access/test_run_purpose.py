@@ -100,7 +100,8 @@ async def test_what_changes_a_setting_or_flag_for_the_owner_is_refused_to_the_pr
             assert done.exit_code == 0, done.output
             await teams.put("program", "/shop/mine", PLAIN)
             for write in writes():
-                await coordctl("root", "del /config/shop/ --prefix")
+                for key in FLAG, f"{SETTING}+next":
+                    await teams.ask("root", "DELETE", f"/v1/kv{key}")
                 await teams.put("root", FLAG, GATED)
                 if "flag on" in write or "/api/v1/flags/shop.sale/on" in write:
                     await teams.do("root", "POST", "/api/v1/flags/shop.sale/off")
