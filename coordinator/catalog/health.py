@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-import msgspec
+from msgspec.structs import replace
 
 from coordinator.catalog.instances import Instance, InstanceState
 from coordinator_common.services.service_reader import ALIAS as ALIAS
@@ -13,6 +13,7 @@ from coordinator_common.services.service_reader import check_states
 from coordinator_common.services.service_reader import is_current as is_current
 from coordinator_common.services.service_reader import parse_result as parse_result
 from coordinator_common.services.service_reader import worst as worst
+from coordinator_common.withheld_secrets import text_without_secrets
 
 HOST_CHECK = "serfHealth"
 """The name of the TTL check that shows whether a machine is alive.
@@ -71,6 +72,20 @@ def with_health(
     `own` is the state that is stored in the instance's state key.
     """
     if not instance.check_definitions:
-        return msgspec.structs.replace(instance, state=own, own_state=own)
+        whole = instance.with_secrets and with_health(instance.with_secrets, own, results)
+        return replace(instance, state=own, own_state=own, with_secrets=whole)
     checks = check_states(instance.check_definitions, instance, results)
-    return msgspec.structs.replace(instance, state=worst(own, checks), own_state=own, checks=checks)
+    whole = replace(instance.whole, state=worst(own, checks), own_state=own, checks=checks)
+    shown = {name: _without_secrets(state) for name, state in checks.items()}
+    if shown == checks and (instance.check_definitions, instance.own) == (
+        whole.check_definitions,
+        whole.own,
+    ):
+        return whole
+    state = worst(own, shown)
+    return replace(instance, state=state, own_state=own, checks=shown, with_secrets=whole)
+
+
+def _without_secrets(result: InstanceState) -> InstanceState:
+    note = text_without_secrets(result.note)
+    return result if note == result.note else replace(result, note=note)

@@ -21,8 +21,11 @@ from typing import Any
 
 import msgspec
 
+from coordinator.node.interface import Node
+from coordinator.node.reads.withholding import may_see_secrets
 from coordinator.state.model import KeyValue
 from coordinator_common.services import service_rules as rules
+from coordinator_common.services.check_definitions import REQUEST_PART_SIZE_MAX
 from coordinator_common.services.service_reader import InstanceState as InstanceState
 from coordinator_common.services.service_reader import parse_object as parse_object
 from coordinator_common.services.service_reader import parse_state as parse_state
@@ -39,6 +42,7 @@ from coordinator_common.services.service_rules import portable_id as portable_id
 from coordinator_common.services.service_rules import portable_service as portable_service
 from coordinator_common.services.service_rules import split_check_key as split_check_key
 from coordinator_common.services.service_rules import split_key as split_key
+from coordinator_common.withheld_secrets import definition_without_secrets
 
 ROOT = rules.ROOT.encode()
 ROOT_END = b"/services0"
@@ -81,7 +85,7 @@ CHECK_FIELDS = frozenset(
 )
 """The fields of all kinds of checks (docs/reference/keys.md). Any other field of a check is ignored."""
 
-TEXT_SIZE_KEPT = 2_049
+TEXT_SIZE_KEPT = REQUEST_PART_SIZE_MAX + 1
 """The length to which longer strings in a health check are cut.
 
 It is one character more than the longest valid string, so that a string that was too long is still invalid.
@@ -99,7 +103,10 @@ UNKNOWN = InstanceState("unknown")
 
 
 class Instance(msgspec.Struct, frozen=True, gc=False):
-    """One endpoint of a service (docs/reference/keys.md)."""
+    """One endpoint of a service (docs/reference/keys.md).
+
+    It lacks the secrets of its checks, so that no interface gives them away by mistake; see `whole` and `shown_to`.
+    """
 
     service: str
     """The portable name of the service, which is the form in keys. `name` has the registered spelling."""
@@ -148,6 +155,20 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
 
     It can't be trusted, because anybody who may write the definition may have written it.
     """
+    with_secrets: Instance | None = None
+    """The same instance with the secrets of its checks; None if none are missing."""
+
+    @property
+    def whole(self) -> Instance:
+        """The instance with the secrets of its checks, for code that runs the checks or writes the definition again."""
+        return self.with_secrets or self
+
+    def shown_to(self, node: Node) -> Instance:
+        """Returns `whole` if the user of `node` may see the secrets, and otherwise this instance."""
+        if self.with_secrets is None:
+            return self
+        key = ROOT + f"{self.service}/{DEFINITIONS}/{self.id}".encode()
+        return self.with_secrets if may_see_secrets(node.state.accounts, node.user, key) else self
 
     def is_called(self, name: str, interface: str) -> bool:
         """Returns whether the clients of `interface` find this instance when they ask for the service `name`.
@@ -219,7 +240,7 @@ def parse_fields(
     name, full_id, details = read_definition(service, id, fields, kv)
     address, node = fields["address"], fields.get("node")
     node = node_name(address) if node is None or rules.id_fault(node) else node.lower()
-    return Instance(
+    whole = Instance(
         service=service,
         id=id,
         **details,
@@ -236,6 +257,12 @@ def parse_fields(
         node=id if service == NODES and portable_id(node) != id else node,
         own=_own(fields.get("own")),
     )
+    if (shown := definition_without_secrets(fields)) is fields:
+        return whole
+    checks, own = _checks(shown.get("checks")), _own(shown.get("own"))
+    if (checks, own) == (whole.check_definitions, whole.own):
+        return whole
+    return msgspec.structs.replace(whole, check_definitions=checks, own=own, with_secrets=whole)
 
 
 def _own(value: object) -> bytes:

@@ -9,6 +9,7 @@ the check.
 import asyncio
 import base64
 import contextlib
+import re
 import string
 from contextvars import ContextVar
 from functools import partial
@@ -24,6 +25,7 @@ from coordinator.net.outbound.resolver import Address, Unreachable
 from coordinator.net.outbound.tls import client_context
 from coordinator_common.services.check_definitions import LOOPBACK_HOSTS, HttpTarget
 from coordinator_common.services.service_rules import ADDRESS_PATTERN
+from coordinator_common.withheld_secrets import MARK, PUBLIC_HEADERS
 
 USER_AGENT = "coordinator-check"
 REDIRECTS = (301, 302, 303, 307, 308)
@@ -40,6 +42,7 @@ _BROKEN_BODY = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, RuntimeEr
 """The errors of a broken body. aiohttp raises RuntimeError if it has closed the connection after a malformed chunk."""
 _CREDENTIALS = {"authorization", "cookie", "cookie2", "proxy-authorization", "www-authenticate"}
 _ABOUT_BODY = {"content-encoding", "content-language", "content-location", "content-type"}
+_SECRET_WORD = re.compile(r"""[^\s&=;,"']{8,}""")
 _dialer: ContextVar[Dialer] = ContextVar("dialer")
 
 
@@ -150,6 +153,15 @@ async def _drain(response: aiohttp.ClientResponse, ends_at: float, kept_bytes: i
     return start
 
 
+def _without_echo(target: HttpTarget, answer: str) -> str:
+    """Returns a server's answer without the secrets of the request that it repeats, as error pages do."""
+    headers = (text for name, text in target.headers if name.lower() not in PUBLIC_HEADERS)
+    sent = " ".join((target.path.partition("?")[2], target.body, *headers))
+    for word in sorted(set(_SECRET_WORD.findall(sent)), key=len, reverse=True):
+        answer = answer.replace(word, MARK)
+    return answer
+
+
 def _connected() -> TolerantHandler:
     """Returns the asyncio protocol for a new connection, and cancels the attempts to reach other addresses.
 
@@ -235,7 +247,7 @@ class HttpProbe:
         start = await _drain(response, ends_at, self._quoted_bytes_max)
         if failure is None or not start:
             return failure
-        note = f"{failure}: {start.decode(errors='replace')}"
+        note = f"{failure}: {_without_echo(target, start.decode(errors='replace'))}"
         return Warned(note) if isinstance(failure, Warned) else note
 
     async def _evaluate(self, target: HttpTarget, response: aiohttp.ClientResponse) -> str | None:

@@ -80,7 +80,7 @@ class Prober:
         except NotRun:
             raise
         except Exception as error:
-            log.exception("a check could not be run", check=check)
+            log.exception("a check could not be run", host=check.target and check.target.host)
             failure = f"the check could not be run: {error!r}"
         return failure and type(failure)(one_line(failure))
 

@@ -73,7 +73,7 @@ class ScheduledCheck:
         self.error = ""
         """Why the definition is invalid, or an empty string if it is valid."""
         try:
-            fields: Mapping[str, Any] = instance.check_definitions[name]
+            fields: Mapping[str, Any] = instance.whole.check_definitions[name]
             self.check = parse_check(
                 fields, instance.address, instance.port, limits.check_interval_ms_min
             )
@@ -202,7 +202,7 @@ class ScheduledCheck:
 
 def _basis(instance: Instance, name: str) -> tuple[object, ...]:
     """Returns the values that a check depends on. If any of them changes, the check starts over."""
-    definition = instance.check_definitions.get(name)
+    definition = instance.whole.check_definitions.get(name)
     program = program_of(instance.address, instance.port, instance.metadata, instance.version)
     return definition, program, instance.session, instance.create_revision
 

@@ -51,6 +51,7 @@ from coordinator.subtrees.ttls import NewTtls, is_clearly_less, times_left_ms
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.printing import spell_key
 from coordinator_common.subtrees.items import NO_ZNODE, Item, ZnodeDetails
+from coordinator_common.withheld_secrets import INCOMPLETE, lacks_secrets
 
 VERSIONS_SEARCHED = 16
 """An imported file may lack the password hashes of an ACL. This many versions of the znode are searched for them."""
@@ -507,6 +508,8 @@ class Plan:
         item, present = change.item, _content_of(now)
         returns = change.origin == item.key and (change.exact or self._mode.blind)
         guards.require_writable(self._store, item, now, returns=returns)
+        if any(lacks_secrets(key, wanted.value) for key in (item.key, change.origin or b"")):
+            raise Refused(INCOMPLETE)
         put = Put(item.key, wanted.value, wanted.session)
         if wanted.flags != present.flags or wanted.lock_index != present.lock_index:
             self._require_version(DETAILS_VERSION)

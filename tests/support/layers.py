@@ -24,7 +24,8 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 NODE = (
     "node.interface node.serving serving node.channels node.health.ages node.health.clock node.health.freshness "
     "node.health.load "
-    "node.health.polls node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
+    "node.health.polls node.reads.snapshot_downloads node.reads.watches node.reads.withholding "
+    "consensus.interface shares.fairness "
     "state.commands state.cut_reads state.model state.results state.stamp_time state.znodes"
 )
 """The interface of a node, the modules whose types it uses, and the helpers that are built on it."""
@@ -69,6 +70,9 @@ PACKAGES = {
         "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
         "coordinator_common.diagnosis.troubles coordinator_common.key_ttl coordinator_common.session_marks "
         "coordinator_common.lock_keys coordinator_common.refusals coordinator_common.diagnosis.client_certificates",
+    ),
+    "node.reads.withholding": allow(
+        "state", "msgspec coordinator_common.services coordinator_common.withheld_secrets"
     ),
     "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
@@ -392,7 +396,11 @@ DIALING = {"coordinator_common.addresses", "coordinator_common.dialing", "coordi
 GRPC_CHANNEL = "coordinator_common.grpc_channel"
 """Every package that may import `grpc` opens its channels with this module."""
 
-CATALOG_FORMAT = {"coordinator_common.purposes", "coordinator_common.services"}
+CATALOG_FORMAT = {
+    "coordinator_common.purposes",
+    "coordinator_common.services",
+    "coordinator_common.withheld_secrets",
+}
 """Every package that may import `catalog` may import these, which read its keys for server and client."""
 
 LIMIT_LOG = "limit_log"

@@ -36,6 +36,7 @@ from coordinator_common.files import private
 from coordinator_common.standard_streams import drop_output
 from coordinator_common.subtrees.formats import ExportWriter
 from coordinator_common.subtrees.items import Item
+from coordinator_common.withheld_secrets import INCOMPLETE, lacks_secrets
 
 _PREFIX = EmptyWith(arguments.key, "yes", "whole_prefix")
 _MOVED_PREFIX = EmptyWith(arguments.key, "yes")
@@ -205,6 +206,8 @@ def export(
                         item.key,
                         "only root can export its whole ACL, so this copy can't be imported",
                     )
+                if lacks_secrets(source.selection.key + item.key[len(target) :], item.value or b""):
+                    report.fail(item.key, INCOMPLETE)
                 stream.write(writer.add([item]))
             stream.write(writer.end(target + _stated_part(source)))
     report.clear()

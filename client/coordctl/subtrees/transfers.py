@@ -29,6 +29,7 @@ from coordinator_common.purposes import Keys, missing_right
 from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import Kind, copy_of, kind_of, row_of
 from coordinator_common.subtrees.reach import EVERYTHING
+from coordinator_common.withheld_secrets import INCOMPLETE, lacks_secrets
 
 _NEW = "it was written meanwhile, and is not deleted"
 _ALL_LEFT_OUT = (
@@ -168,6 +169,9 @@ class Transfer:
         if item.is_folder:
             return True
         key, value, origin = item.key, item.value or b"", self._origin_of(item.key)
+        if lacks_secrets(origin, value):
+            self.report.fail(key, INCOMPLETE)
+            return False
         if key.removesuffix(NEXT.encode()) in self._left_out:
             # The cluster would delete a rollout that arrives without its document.
             self.report.fail(key, "it is left out with its document")

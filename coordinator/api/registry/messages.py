@@ -14,6 +14,7 @@ from coordinator.catalog.reading.listing import InstanceFilter
 from coordinator.catalog.reading.subscriptions import Change
 from coordinator.catalog.writing.registration import Port, Registration
 from coordinator.net.rpc import CLIENT
+from coordinator.node.interface import Node
 from coordinator.state.model import signed_id
 from coordinator_client.pb import common_pb2, registry_pb2
 
@@ -113,7 +114,7 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
     )
 
 
-def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change | None:
+def change_message(node: Node, change: Change, was: bool, now: bool) -> registry_pb2.Change | None:
     """Converts a change of an instance to the protobuf message for a watching client; see `listing.Seen`.
 
     `was` and `now` say whether the instance matched the client's filter before and after the change. An instance that
@@ -124,10 +125,12 @@ def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change 
     if now:
         assert change.after is not None
         kind = pb.CHANGED if was else pb.ADDED
-        return pb(type=kind, instance=instance_message(change.after))
+        return pb(type=kind, instance=instance_message(change.after.shown_to(node)))
     if was:
         cause = common_pb2.Cause.Name(int(change.cause))
-        return pb(type=pb.REMOVED, instance=instance_message(change.instance), cause=cause)
+        return pb(
+            type=pb.REMOVED, instance=instance_message(change.instance.shown_to(node)), cause=cause
+        )
     return None
 
 

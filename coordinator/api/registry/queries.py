@@ -98,7 +98,7 @@ class RegistryQueries:
             filter_of(request),
             after,
             request.limit,
-            convert=instance_message,
+            convert=lambda instance: instance_message(instance.shown_to(self._node)),
             size_of=lambda message: message.ByteSize(),
         )
         return ListResponse(revision=page.revision, instances=page.items, next_page_token=page.next)
@@ -174,11 +174,11 @@ class RegistryQueries:
                 sender.snapshot, sender.reset = True, begun
                 names = [subscription.service] if subscription.service else self._catalog.services()
                 services = [matches.source(self._catalog, name) for name in names]
-                await sender.send(_added(services, matches, self._encodings))
+                await sender.send(_added(self._node, services, matches, self._encodings))
                 begun = True
             else:
                 sender = _ChangeSender(self._node, stream, step.revision, local)
-                await sender.send(_changes(step, matches.widened(step)))
+                await sender.send(_changes(self._node, step, matches.widened(step)))
 
 
 class _ChangeSender:
@@ -233,7 +233,10 @@ def _encoded_endpoint(instance: Instance) -> bytes:
 
 
 def _added(
-    services: Iterable[tuple[Instance, ...]], matches: InstanceFilter, encodings: EncodedKeyCache
+    node: Node,
+    services: Iterable[tuple[Instance, ...]],
+    matches: InstanceFilter,
+    encodings: EncodedKeyCache,
 ) -> Iterator[bytes]:
     """Yields each matching instance as an encoded ADDED change.
 
@@ -243,20 +246,25 @@ def _added(
     for instances in services:
         listed = matches.among(instances)
         for instance in instances:
-            yield encodings.encode_other(instance, _encoded_instance) if listed(instance) else b""
+            shown = instance.shown_to(node)
+            yield encodings.encode_other(shown, _encoded_instance) if listed(instance) else b""
 
 
-def _changes(step: Step, matches: InstanceFilter) -> Iterable[bytes]:
+def _changes(node: Node, step: Step, matches: InstanceFilter) -> Iterable[bytes]:
     """Returns the encoded changes of one revision.
 
-    Unless there are many changes, the encoding is cached for all clients with the same filter.
+    Unless there are many changes, the encoding is cached for all clients with the same filter. Changes with secrets
+    are cached for each user.
     """
-    known = step.rendered.get(matches)
+    known = step.rendered.get(matches, step.rendered.get((matches, node.user)))
     if known is None:
         seen = listing.seen_changes(step, matches)
         first = tuple(islice(seen, SHARED_CHANGES_MAX + 1))
-        made = (_encoded(change_message(*each)) for each in chain(first, seen))
+        made = (_encoded(change_message(node, *each)) for each in chain(first, seen))
         if len(first) > SHARED_CHANGES_MAX:
             return made
-        known = step.rendered[matches] = tuple(made)
+        secret = any(
+            each and each.with_secrets for c, _, _ in first for each in (c.before, c.after)
+        )
+        known = step.rendered[(matches, node.user) if secret else matches] = tuple(made)
     return known  # type: ignore[return-value]  # only this function writes this entry

@@ -216,7 +216,9 @@ def _of_definition(
     if new is None or old is None:
         return InstanceChange("changed", kv)
     fields = tuple(
-        shown for name, shown in _FIELDS.items() if getattr(new, name) != getattr(old, name)
+        shown
+        for name, shown in _FIELDS.items()
+        if getattr(new.whole, name) != getattr(old.whole, name)
     )
     return InstanceChange("changed", kv, fields=fields) if fields else None
 

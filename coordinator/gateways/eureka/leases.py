@@ -414,7 +414,7 @@ async def add_metadata(
         # valid.
         metadata, details = {**instance.metadata, **pairs}, permitted(node.state, instance, details)
         report = Report(app, instance.full_id, Standing(UP), metadata, details)
-        definition, _ = _puts(node, report, instance.check_definitions)
+        definition, _ = _puts(node, report, instance.whole.check_definitions)
         return (Put(definition.key, definition.value, instance.session),)
 
     await stored.write(node, puts_for, deadline)

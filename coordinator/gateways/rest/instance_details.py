@@ -179,7 +179,7 @@ class InstanceReader:
             maintenance_lasts=previews.maintenance_lasts(node, found),
             resumed=UNSET if live is None else previews.resumption(node, self._system, live),
             etag=impact.etag,
-            checks=[_check(call, found, name) for name in found.checks],
+            checks=[_check(call, found.shown_to(node), name) for name in found.checks],
             changes=[
                 _change(node, found, each)
                 for each in await past.changes_of(node, found, CHANGES_SHOWN, node.user)

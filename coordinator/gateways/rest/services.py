@@ -508,7 +508,7 @@ def describe(
     If `may_use` is given (see `UserNode.may_use_session`), the result also says what the caller may do with the
     instance.
     """
-    state = call.node.state
+    state, found = call.node.state, found.shown_to(call.node)
     definition = state.get(definition_key(found.service, found.id))
     author, time = _signature(_origin_of_state(call, found))
     described = Instance(

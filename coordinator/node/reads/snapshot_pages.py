@@ -18,7 +18,7 @@ PAGE_OVERHEAD_BYTES = 512
 class Page:
     """A page of consecutive keys of a snapshot."""
 
-    __slots__ = ("encoded", "kvs", "more", "size_bytes")
+    __slots__ = ("encoded", "kvs", "more", "size_bytes", "withheld")
 
     def __init__(self, kvs: tuple[KeyValue, ...], more: bool, size_bytes: int) -> None:
         self.kvs = kvs
@@ -26,6 +26,8 @@ class Page:
         self.size_bytes = size_bytes
         self.encoded: bytes | None = None
         """The page as the API has encoded it, cached for other watches; None until it is first encoded."""
+        self.withheld: Page | None = None
+        """The last copy of this page that lacked secrets, cached for other watches."""
 
 
 class SnapshotPages:

@@ -21,10 +21,11 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
-from operator import attrgetter
+from operator import attrgetter, is_
 
 from coordinator.errors import RequestError
 from coordinator.metrics.measures import Measures
+from coordinator.node.reads import withholding
 from coordinator.node.reads.selector_index import SelectorIndex
 from coordinator.node.reads.snapshot_pages import Page, SnapshotPages
 from coordinator.node.serving.refusals import lacking
@@ -51,7 +52,7 @@ _FIRST_KEY = attrgetter("key")
 class Filter:
     """Selects the events of a watcher. Batches are matched once for all watchers with equal filters."""
 
-    __slots__ = ("identity", "no_delete", "no_put", "parts", "selector")
+    __slots__ = ("identity", "no_delete", "no_put", "parts", "reaches_secrets", "selector")
 
     def __init__(
         self,
@@ -65,6 +66,7 @@ class Filter:
         self.parts = parts
         self.no_put = no_put
         self.no_delete = no_delete
+        self.reaches_secrets = withholding.reaches_secrets(selector)
         self.identity = (selector.key, selector.end, no_put, no_delete, parts)
 
     def refusal(self) -> RequestError:
@@ -106,6 +108,10 @@ class MatchedBatch:
     znode_steps: tuple[ZnodeStep, ...] | None = None
     rendered: dict[Hashable, object] = field(default_factory=dict)
     """A cache in which the APIs keep encoded responses, to reuse them for watchers that get the same bytes."""
+    public: dict[int, Event] | None = None
+    """A cache of the events that have secrets, without these, by their positions. None until a user needs it."""
+    withheld: dict[tuple[int, ...], MatchedBatch] | None = None
+    """A cache of the copies of this batch that lack secrets, by the positions of the events that lack them."""
 
 
 def _matched(batch: Batch, events: tuple[Event, ...]) -> MatchedBatch:
@@ -502,7 +508,8 @@ class WatchStream:
             return None
         self._ready.clear()
         watcher.ready = False
-        return watcher, watcher.queue.pop()
+        matched = watcher.queue.pop()
+        return watcher, self._shown(matched) if watcher.filter.reaches_secrets else matched
 
     def take_alike(self) -> list[tuple[Hashable, list[MatchedBatch], list[int]]]:
         """Takes the new events of all synced watches, and groups the watches that get the same delivery.
@@ -526,6 +533,8 @@ class WatchStream:
             ):
                 behind.append(watcher)
                 continue
+            if watcher.filter.reaches_secrets:
+                queue[:] = map(self._shown, queue)
             identity = (watcher.variant, *map(id, queue))
             entry = alike.get(identity)
             if entry is None:
@@ -551,6 +560,8 @@ class WatchStream:
                 self._hub.review(watcher)
             watcher.ready, replays = False, not watcher.synced
             delivery = self._next(watcher)
+            if watcher.filter.reaches_secrets and isinstance(delivery, list):
+                delivery = [*map(self._shown, delivery)]
             ended = isinstance(delivery, (Compacted, Revoked))
             if ended:
                 self.cancel(watcher.watch_id)
@@ -561,6 +572,43 @@ class WatchStream:
             if replays and self._ready and not self._hub.scheduler.has_time():
                 return watcher, delivery
         return None
+
+    def _shown(self, matched: MatchedBatch) -> MatchedBatch:
+        """Returns a batch without the secrets that the user may not see. Users who see the same share one object."""
+        accounts, events = self._hub.state.accounts, matched.events
+        if matched.public == {} or accounts.rights(self.user).root:
+            return matched
+        if (public := matched.public) is None:
+            found = enumerate(map(withholding.event_without_secrets, events))
+            public = matched.public = {place: event for place, event in found if event is not None}
+        places = tuple(
+            place
+            for place, event in public.items()
+            if not withholding.may_see_secrets(accounts, self.user, event.key)
+        )
+        if not places:
+            return matched
+        copies = matched.withheld = matched.withheld or {}
+        if places not in copies:
+            shown = list(events)
+            for place in places:
+                shown[place] = public[place]
+            copies[places] = MatchedBatch(
+                matched.revision, tuple(shown), matched.stamp, matched.znode_steps
+            )
+        return copies[places]
+
+    def _shown_page(self, page: Page) -> Page:
+        """Like `_shown`, for a page of a snapshot."""
+        accounts = self._hub.state.accounts
+        if accounts.rights(self.user).root:
+            return page
+        kvs = tuple([withholding.shown(accounts, self.user, kv) for kv in page.kvs])
+        if all(map(is_, kvs, page.kvs, strict=True)):
+            return page
+        if page.withheld is None or page.withheld.kvs != kvs:
+            page.withheld = Page(kvs, page.more, page.size_bytes)
+        return page.withheld
 
     def _next(self, watcher: Watcher) -> Delivery:
         if watcher.revoked:
@@ -587,6 +635,8 @@ class WatchStream:
             watcher.snapshot_part += 1
         else:
             watcher.snapshot_revision = 0
+        if watcher.filter.reaches_secrets:
+            page = self._shown_page(page)
         return Snapshot(page, revision, not watcher.snapshot_revision)
 
     def _skip_unchanged(self, watcher: Watcher) -> None:

@@ -1,5 +1,6 @@
 """Finds the instances that a query asks for, the query's Consul index, and the keys to watch for changes."""
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -21,6 +22,7 @@ from coordinator.gateways.consul.marks import members_changed_at
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.records import INTERFACE, SERVERS, own_of, representative
 from coordinator.naming import split_address
+from coordinator.node.interface import Node
 from coordinator.plugins.interface import User
 from coordinator.state.commands import Selector
 
@@ -45,6 +47,20 @@ class Listing(NamedTuple):
     """Deferred work that fills `records` and sorts `instances`. Exhaust this iterable before reading either."""
     distance: Callable[[str], float] = lambda node: 0.0
     """The key function by which nodes are sorted. Nodes at the same distance are sorted by name."""
+
+    def shown_to(self, node: Node) -> Listing:
+        """Returns a listing with the secrets of checks that the user of `node` may see."""
+
+        def steps() -> Iterator[None]:
+            yield from self.steps
+            for pairs in slices(list(self.records.items())):
+                self.records.update((pair, record.shown_to(node)) for pair, record in pairs)
+                yield None
+
+        if not self.steps:
+            deque(steps(), 0)
+        instances = [each.shown_to(node) for each in self.instances]
+        return self._replace(instances=instances, steps=self.steps and steps())
 
     def ordered(self, distance: Callable[[str], float]) -> Listing:
         """Returns a listing whose `steps` sort the instances, with the nearest nodes first.

@@ -75,7 +75,7 @@ class Draft:
     """A mutable copy of an instance, or of a node's record, which a request edits before it is written."""
 
     def __init__(self, fields: Registration, own: Own, before: Instance | None = None) -> None:
-        self.before = before
+        self.before = before = before and before.whole
         self.fields = fields
         """The instance's definition, except for `own` and `checks`, which are separate attributes."""
         self.own = own
@@ -249,7 +249,7 @@ class NodeEdit:
         """
         pair = instance.service, instance.id
         if pair not in self._drafts:
-            own = own_of(instance)
+            own = own_of(instance.whole)
             if pair == self._pair and (own is None or not self._trusts(instance)):
                 self._drafts[pair] = self._blank_record()
             elif own is not None:

@@ -108,7 +108,7 @@ async def query(
     near = near_of(call)
 
     def look() -> Answer:
-        listing = find(Directory(call.catalog, system))
+        listing = find(Directory(call.catalog, system)).shown_to(call.node)
         if near and listing.instances:
             coordinates, keys = Coordinates(system), with_prefix(COORDINATES)
             # The keys can be ahead of the catalog. The index must not include a change that the list doesn't show yet.

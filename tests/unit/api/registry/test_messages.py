@@ -102,7 +102,9 @@ def test_a_change_is_seen_through_the_filter_of_the_client() -> None:
     for before, after, to_all, to_some in cases:
         cause = Cause.NONE if after else Cause.SESSION_EXPIRED
         for suits, expected in ((every, to_all), (healthy, to_some)):
-            message = change_message(Change(before, after, cause), suits(before), suits(after))
+            message = change_message(
+                None, Change(before, after, cause), suits(before), suits(after)
+            )
             assert (None if message is None else message.type) == expected
             if message is not None:
                 assert message.cause == int(cause)
