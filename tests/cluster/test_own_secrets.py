@@ -19,7 +19,7 @@ import pytest
 
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_kv
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
-from coordinator_client import Get, HttpCheck, Put, connect
+from coordinator_client import HttpCheck, Put, Range, connect
 from coordinator_client.pb import registry_pb2
 from coordinator_common.withheld_secrets import MARK
 from tests.cluster.harness import Cluster, wait_until
@@ -57,11 +57,12 @@ class Planted(contextlib.ExitStack):
         self.cluster, self.addresses = cluster, cluster.nodes[0].addresses
         server = self.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Target))
         self.requests = server.requests = []
-        threading.Thread(target=server.serve_forever).start()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
         self.callback(server.shutdown)
         self.port, self.url = server.server_port, f"http://127.0.0.1:{server.server_port}"
         self.http = self.enter_context(httpx.Client(timeout=WAIT_S, trust_env=False))
         self.tokens = {}
+        cluster.wait_accounts()
         grants = {
             "pay": ["--app pay", "--machine outside"],
             "caller": ["--discover pay"],
@@ -78,7 +79,6 @@ class Planted(contextlib.ExitStack):
                     self.shell("").run("role", "grant", user, *grant.split())
                 self.tokens[user] = admin.create_api_token(user).secret
             admin.enable_auth()
-        cluster.wait_accounts()
         self.clients = {
             user: self.enter_context(connect(cluster.endpoints, token=token, timeout_s=WAIT_S))
             for user, token in self.tokens.items()
@@ -166,7 +166,7 @@ class Planted(contextlib.ExitStack):
         yield "get", client.get(DEFINITION)
         yield "range", client.range(prefix, prefix=True).kvs
         yield "history", client.history("/services/pay/instances/removed")
-        read = Get(prefix, prefix=True)
+        read = Range(prefix, prefix=True)
         yield "txn", client.txn().then(read).commit()
         if user == "pay":
             yield "writing txn", client.txn().then(read, Put("/pay/x", "")).commit()
@@ -215,7 +215,6 @@ class Planted(contextlib.ExitStack):
         yield "Follow", self.stream(user, "/coordinator.v1.Registry/Follow", request, 1)
         for path in (
             "/api/v1/services/pay/removed",
-            "/api/v1/endpoints/pay",
             "/api/v1/overview/services",
             "/api/v1/prometheus/targets",
             "/api/v1/machines/outside",
@@ -227,6 +226,10 @@ class Planted(contextlib.ExitStack):
             "/v1/agent/checks",
         ):
             yield path, self.ask(user, path)
+        url = f"http://{self.cluster.endpoints[0]}/api/v1/endpoints/pay"
+        login = {"Authorization": f"Bearer {self.tokens[user]}"}
+        with self.http.stream("GET", url, headers=login) as events:
+            yield "events", next(line for line in events.iter_lines() if "native" in line)
         with self.clients[user].discover("pay", keep_in=folder / user) as view:
             assert len(view.instances) == 3
             yield "discover", view.instances
@@ -240,17 +243,15 @@ class Planted(contextlib.ExitStack):
 
 
 @pytest.fixture
-def settings(monkeypatch):
+def planted(monkeypatch, tmp_path):
     monkeypatch.setenv("COORDINATOR_WEBHOOK_NETWORKS", "127.0.0.0/8")
     monkeypatch.setenv("COORDINATOR_CHECKS_ALLOWED_NETWORKS", "127.0.0.0/8")
     monkeypatch.setenv("COORDINATOR_TIMING_CHECKS_SESSION_TTL_MS", "1000")
-
-
-@pytest.fixture
-def planted(settings, cluster: Cluster):
-    with Planted(cluster) as planted:
-        planted.plant()
-        yield planted
+    with contextlib.closing(Cluster(tmp_path / "cluster")) as cluster:
+        cluster.start(3)
+        with Planted(cluster) as planted:
+            planted.plant()
+            yield planted
 
 
 def test_only_those_who_may_write_a_secret_read_it(planted, tmp_path):
@@ -297,10 +298,10 @@ def test_no_copy_loses_a_secret_unnoticed(planted, tmp_path):
     partial, whole, backup = (str(tmp_path / name) for name in ("partial", "whole", "backup"))
     assert "secrets were withheld" in viewer.run("export", "/", partial, code=1).stderr
     assert not planted.secrets_in(Path(partial).read_text())
-    refused = root.run("import", partial, "--prefix", "/services/pay/", "--overwrite", code=1)
+    refused = root.run("import", partial, "--prefix", "/services/pay/", code=1)
     assert "secrets were withheld" in refused.stderr
     root.run("role", "grant", "caller", "read-write", "/mine/", "--prefix")
-    copied = planted.shell("caller").run("cp", "/services/pay/", "/mine/", "--prefix", code=1)
+    copied = planted.shell("caller").run("cp", "/services/pay/", "/mine/", code=1)
     assert "secrets were withheld" in copied.stderr
     assert not planted.secrets_in(planted.clients["root"].range("/mine/", prefix=True).kvs)
     planted.await_probes()
@@ -314,7 +315,7 @@ def test_no_copy_loses_a_secret_unnoticed(planted, tmp_path):
     saved = root.text("export", "/", "-", "--from-file", backup)
     assert len(planted.secrets_in(saved)) == 3
     planted.clients["root"].delete_webhook(planted.webhook.id)
-    root.run("import", whole, "--prefix", "/system/webhooks/definitions/", "--overwrite")
+    root.run("import", whole, "--prefix", "/system/webhooks/definitions/")
     planted.await_probes()
 
 

@@ -115,7 +115,7 @@ class HttpCheck(_ActiveCheck):
     """
     method: str = "GET"
     headers: Mapping[str, str] = field(default_factory=dict)
-    """Further headers of the request, such as `Host`. Everyone who may discover the service can read them."""
+    """Further headers of the request, such as `Authorization`. Those who only discover the service can't read it."""
     status: str = "200-299"
     """The expected HTTP status codes and ranges of codes, separated by commas: `200-299,404`."""
     body_contains: str = ""

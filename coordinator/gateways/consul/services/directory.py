@@ -50,17 +50,18 @@ class Listing(NamedTuple):
 
     def shown_to(self, node: Node) -> Listing:
         """Returns a listing with the secrets of checks that the user of `node` may see."""
+        records: dict[tuple[str, str], Instance] = {}
 
         def steps() -> Iterator[None]:
             yield from self.steps
-            for pairs in slices(list(self.records.items())):
-                self.records.update((pair, record.shown_to(node)) for pair, record in pairs)
+            for pair, record in self.records.items():
+                records[pair] = record.shown_to(node)
                 yield None
 
         if not self.steps:
             deque(steps(), 0)
         instances = [each.shown_to(node) for each in self.instances]
-        return self._replace(instances=instances, steps=self.steps and steps())
+        return self._replace(instances=instances, records=records, steps=self.steps and steps())
 
     def ordered(self, distance: Callable[[str], float]) -> Listing:
         """Returns a listing whose `steps` sort the instances, with the nearest nodes first.
