@@ -231,8 +231,8 @@ class Planted(contextlib.ExitStack):
         with self.http.stream("GET", url, headers=login) as events:
             yield "events", next(line for line in events.iter_lines() if "native" in line)
         with self.clients[user].discover("pay", keep_in=folder / user) as view:
-            assert len(view.instances) == 3
-            yield "discover", view.instances
+            assert len(view.instances()) == 3
+            yield "discover", view.instances()
         yield (
             "keep_in",
             [each.read_bytes() for each in (folder / user).rglob("*") if each.is_file()],
