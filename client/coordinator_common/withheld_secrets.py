@@ -10,9 +10,10 @@ A value keeps its format, with `MARK` in place of each secret, so that clients o
 `coordinator/node/reads/withholding.py` decides who gets which form.
 """
 
-import json
 import re
 from typing import Any
+
+import msgspec
 
 from coordinator_common.services import service_rules as rules
 from coordinator_common.services.check_definitions import HEADERS_MAX
@@ -64,10 +65,11 @@ def value_without_secrets(key: bytes, value: bytes) -> bytes:
     elif found[1] == _DEFINITIONS:
         shown = definition_without_secrets(fields)
     else:
-        shown = _with_texts(fields, "note")
+        note = fields.get("note")
+        shown = fields | {"note": text_without_secrets(note)} if isinstance(note, str) else fields
     try:
-        return value if shown == fields else json.dumps(shown, separators=(",", ":")).encode()
-    except RecursionError, ValueError:
+        return value if shown == fields else msgspec.json.encode(shown)
+    except RecursionError, OverflowError, ValueError:
         return _MARK
 
 
@@ -87,12 +89,7 @@ def text_without_secrets(text: str) -> str:
 
 def _url(url: str) -> str:
     start, mark, query = url.partition("?")
-    return _LOGIN.sub(f"{MARK}@", start, 1) + mark + (query and MARK)
-
-
-def _with_texts(fields: dict[str, Any], *names: str) -> dict[str, Any]:
-    texts = (name for name in names if isinstance(fields.get(name), str))
-    return fields | {name: text_without_secrets(fields[name]) for name in texts}
+    return (_LOGIN.sub(f"{MARK}@", start, 1) if "@" in start else start) + mark + (query and MARK)
 
 
 def _checks(checks: object) -> object:
@@ -109,10 +106,12 @@ def _check(check: object) -> object:
     """Handles the catalog's format of a check, and that of Consul, whose names may have any case."""
     if not isinstance(check, dict):
         return check and MARK
-    shown = _with_texts(check, "name", "notes")
+    shown = dict(check)
     for name, value in check.items():
         if (field := name.lower()) in ("url", "http") and isinstance(value, str):
             shown[name] = _url(value)
+        elif field in ("name", "notes") and isinstance(value, str):
+            shown[name] = text_without_secrets(value)
         elif field in _SECRET_FIELDS and isinstance(value, dict) and len(value) <= HEADERS_MAX:
             shown[name] = {
                 header: text if header.lower() in PUBLIC_HEADERS else _marked(text)
