@@ -22,15 +22,15 @@ MUTATIONS = [
     of_batch(
         "reads-need-rights",
         USER,
-        "        self._user.require(query)\n        return self._node.state.range(",
-        "        return self._node.state.range(",
+        "        self._user.require(query)\n        found = self._node.state.range(",
+        "        found = self._node.state.range(",
         TWINS,
     ),
     of_batch(
         "etcd-reads-need-rights",
         USER,
-        "        self._require_key(key)\n        return self._node.state.get(key)",
-        "        return self._node.state.get(key)",
+        "        self._require_key(key)\n        kv = self._node.state.get(key)",
+        "        kv = self._node.state.get(key)",
         OF_FRONT,
     ),
     of_batch(

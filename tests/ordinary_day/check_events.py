@@ -21,8 +21,10 @@ async def instance_that_hangs_on_half_of_its_requests(day: Day, random: Random) 
     stuck = cycle([False])
 
     async def answer(request: web.BaseRequest) -> int:
+        # Readers don't get the body of a check, but the node that runs it must.
+        logged_in = await request.text() == "password"
         await asyncio.sleep(2 * TIMEOUT_S * next(stuck))
-        return 200
+        return 200 if logged_in else 401
 
     async def expect(status: str) -> None:
         async def has_it() -> bool:
@@ -34,6 +36,7 @@ async def instance_that_hangs_on_half_of_its_requests(day: Day, random: Random) 
         await day.judge.expect(f"an instance that is half sick is {status}", has_it, *bound)
 
     check = {"Interval": f"{INTERVAL_S}s", "Timeout": f"{TIMEOUT_S}s"}
+    check |= {"Method": "POST", "Body": "password"}
     await register(day, SERVICE, SERVICE, await day.serve(answer), **check)
     await expect("passing")
     stuck = cycle([True, False])

@@ -5,7 +5,7 @@ The keys store these secrets in plain text, and they are taken out whenever a us
 """
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 from functools import lru_cache
 
 from msgspec.structs import replace
@@ -128,9 +128,10 @@ def shown_result[ResultT: Result](accounts: Accounts, user: str, result: ResultT
 
 
 def shown_outcome(
-    accounts: Accounts, user: str, proposal: asyncio.Future[Outcome]
+    accounts: Accounts, user: str, offered: Awaitable[Outcome]
 ) -> asyncio.Future[Outcome]:
     """Returns a future for the outcome of a proposal as a user may see it. Cancelling it cancels the proposal."""
+    proposal = asyncio.ensure_future(offered)
     future: asyncio.Future[Outcome] = proposal.get_loop().create_future()
 
     def complete(_: object) -> None:

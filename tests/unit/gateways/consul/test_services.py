@@ -79,7 +79,7 @@ async def test_the_loopback_in_a_check_is_the_callers(consul, host):
         {"GRPC": f"{host}:80/s"},
     ]
     await put(consul, REGISTER, WEB | {"Checks": [c | {"Interval": "1s"} for c in checks]}, **A)
-    http, tcp, grpc = instances(consul)[0].check_definitions.values()
+    http, tcp, grpc = instances(consul)[0].whole.check_definitions.values()
     assert http["url"] == "http://192.0.2.1:80/a%20b"
     assert http["headers"]["Authorization"] == "Basic dTpw"
     assert (tcp["host"], grpc["host"], grpc["service"]) == ("192.0.2.1", "192.0.2.1", "s")
@@ -89,7 +89,7 @@ async def test_the_loopback_in_a_check_is_the_callers(consul, host):
 async def test_a_caller_on_the_loopback_has_the_address_of_this_node(consul):
     consul.node.member = replace(consul.node.member, address="192.0.2.5:2380")
     await put(consul, REGISTER, WEB | {"Check": {"TCP": "localhost:80", "Interval": "1s"}})
-    (check,) = instances(consul)[0].check_definitions.values()
+    (check,) = instances(consul)[0].whole.check_definitions.values()
     assert (check["host"], check["loopback"]) == ("192.0.2.5", False)
 
 
