@@ -72,6 +72,8 @@ NO_REFUSALS = (
     "also for instances that start there, until",
     "users and roles (see",
     "coordctl --context {} status",
+    "coordctl --context {} user add",
+    "coordctl --context {} user grant",
     "coordctl --context {} access apply",
     "add it again, or delete its folder",
     "Its certificate is valid until",

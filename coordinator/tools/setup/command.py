@@ -119,12 +119,12 @@ def _dashboard_steps(admin: Path, machine: Machine, certificate_optional: bool) 
     )
     where = f"The dashboard is at https://{machine.address(CLIENT_PORT)}/."
     if certificate_optional:
-        context = f"coordctl --context {shlex.quote(str(admin))}"
+        context = shlex.quote(str(admin))
         return [
             f"{where} Import {authority} into the browser as an authority for websites,",
             "and log in with a password. To add yourself as an administrator:",
-            f"  {context} user add NAME",
-            f"  {context} user grant NAME root",
+            f"  coordctl --context {context} user add NAME",
+            f"  coordctl --context {context} user grant NAME root",
         ]
     return [
         f"{where} A browser gets in with a user's certificate:",

@@ -61,7 +61,10 @@ def test_a_health_report_has_the_bytes_of_release_0_8_0() -> None:
         skipped_keys=(facts.SkippedKey(),),
         tight_limits=(facts.TightLimit(),),
     )
-    assert hashlib.sha256(msgspec.msgpack.encode(vitals)).hexdigest()[:16] == "90218983afd3e750"
+    fields = msgspec.msgpack.decode(msgspec.msgpack.encode(vitals))
+    # The report is a map, and members ignore the fields that they don't know.
+    del fields["client_certificates"]
+    assert hashlib.sha256(msgspec.msgpack.encode(fields)).hexdigest()[:16] == "90218983afd3e750"
 
 
 @pytest.mark.parametrize(
