@@ -33,8 +33,7 @@ function show() {
   const Wanted = user.enabled && !user.user ? LoginView : Offered;
   shell.select(route.view);
   if (kind !== Wanted) {
-    if (Wanted === LoginView)
-      document.querySelectorAll("dialog").forEach((each) => each.close());
+    if (Wanted === LoginView) document.querySelectorAll("dialog").forEach((each) => each.close());
     view?.close();
     render(main);
     main.className = route.view;
@@ -63,14 +62,10 @@ async function start() {
       await identify();
       break;
     } catch (error) {
-      const { message, status } =
-        /** @type {import("./server/api.js").Failure} */ (error);
+      const { message, status } = /** @type {import("./server/api.js").Failure} */ (error);
       // After a 401, the refused token has been discarded, so retry at once without showing an error.
-      if (status !== 401)
-        render(main, h("p", { class: "empty" }, message, " Trying again …"));
-      await new Promise((resolve) =>
-        setTimeout(resolve, status === 401 ? 0 : RETRY_MS),
-      );
+      if (status !== 401) render(main, h("p", { class: "empty" }, message, " Trying again …"));
+      await new Promise((resolve) => setTimeout(resolve, status === 401 ? 0 : RETRY_MS));
     }
   }
   await finishSignOn();

@@ -19,9 +19,7 @@ export function discardDrafts() {
 
 /** Returns whether any editor has unsaved changes. */
 export const hasDrafts = () =>
-  kinds.some((drafts) =>
-    [...drafts.values()].some((editor) => editor.isChanged),
-  );
+  kinds.some((drafts) => [...drafts.values()].some((editor) => editor.isChanged));
 
 window.addEventListener("beforeunload", (event) => {
   if (hasDrafts()) event.preventDefault();

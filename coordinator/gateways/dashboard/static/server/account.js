@@ -39,8 +39,7 @@ export async function identify() {
     mayRead: rangesOf(me.may_read),
     mayWrite: rangesOf(me.may_write),
   };
-  if (JSON.stringify(found) !== JSON.stringify(account.value))
-    account.set(found);
+  if (JSON.stringify(found) !== JSON.stringify(account.value)) account.set(found);
 }
 
 let renewing = /** @type {Promise<void> | null} */ (null);
@@ -60,13 +59,7 @@ credentials.renew = async () => {
  */
 export async function logIn(user, password) {
   credentials.keep("");
-  const { token } = await change(
-    "POST",
-    "/login",
-    { user, password },
-    {},
-    { readOnly: true },
-  );
+  const { token } = await change("POST", "/login", { user, password }, {}, { readOnly: true });
   await takeLogin({ user, token });
 }
 
@@ -95,24 +88,16 @@ export function logOut() {
     () => sessionStorage.removeItem(UNCONFIRMED),
     () => {},
   );
-  forgetLogin(
-    Promise.race([
-      request,
-      new Promise((done) => setTimeout(done, LOGOUT_WAIT_MS)),
-    ]),
-  );
+  forgetLogin(Promise.race([request, new Promise((done) => setTimeout(done, LOGOUT_WAIT_MS))]));
 }
 
 /** Warns if the cluster has not confirmed the logout that reloaded this page. */
 export function reportLogout() {
   if (!sessionStorage.getItem(UNCONFIRMED)) return;
   sessionStorage.removeItem(UNCONFIRMED);
-  notify(
-    "The cluster has not confirmed the logout. A copy of your token may still work.",
-    {
-      failed: true,
-    },
-  );
+  notify("The cluster has not confirmed the logout. A copy of your token may still work.", {
+    failed: true,
+  });
 }
 
 /**
@@ -122,8 +107,7 @@ export function reportLogout() {
 export function endOf(prefix) {
   const last = prefix.replace(/\xff+$/, "");
   return last
-    ? last.slice(0, -1) +
-        String.fromCharCode(last.charCodeAt(last.length - 1) + 1)
+    ? last.slice(0, -1) + String.fromCharCode(last.charCodeAt(last.length - 1) + 1)
     : null;
 }
 
@@ -134,9 +118,7 @@ export function endOf(prefix) {
  */
 const cover = (ranges, start, end) =>
   ranges.some(
-    (range) =>
-      range.start <= start &&
-      (range.end === null || (end !== null && end <= range.end)),
+    (range) => range.start <= start && (range.end === null || (end !== null && end <= range.end)),
   );
 
 /**
@@ -146,9 +128,7 @@ const cover = (ranges, start, end) =>
 function overlap(ranges, prefix) {
   const end = endOf(prefix);
   return ranges.some(
-    (range) =>
-      (end === null || range.start < end) &&
-      (range.end === null || prefix < range.end),
+    (range) => (end === null || range.start < end) && (range.end === null || prefix < range.end),
   );
 }
 
@@ -156,34 +136,26 @@ function overlap(ranges, prefix) {
 export const isRoot = () => account.value?.root ?? false;
 
 /** @param {string} key */
-export const mayRead = (key) =>
-  cover(account.value?.mayRead ?? [], key, key + "\0");
+export const mayRead = (key) => cover(account.value?.mayRead ?? [], key, key + "\0");
 
 /** @param {string} prefix */
-export const mayReadSome = (prefix) =>
-  overlap(account.value?.mayRead ?? [], prefix);
+export const mayReadSome = (prefix) => overlap(account.value?.mayRead ?? [], prefix);
 
 /** @param {string} prefix */
-export const mayWriteSome = (prefix) =>
-  overlap(account.value?.mayWrite ?? [], prefix);
+export const mayWriteSome = (prefix) => overlap(account.value?.mayWrite ?? [], prefix);
 
 /** @param {string} key */
-export const mayWrite = (key) =>
-  cover(account.value?.mayWrite ?? [], key, key + "\0");
+export const mayWrite = (key) => cover(account.value?.mayWrite ?? [], key, key + "\0");
 
 /** @param {string} prefix */
-export const mayWriteAll = (prefix) =>
-  cover(account.value?.mayWrite ?? [], prefix, endOf(prefix));
+export const mayWriteAll = (prefix) => cover(account.value?.mayWrite ?? [], prefix, endOf(prefix));
 
 /** @param {string} prefix */
-export const mayReadAll = (prefix) =>
-  cover(account.value?.mayRead ?? [], prefix, endOf(prefix));
+export const mayReadAll = (prefix) => cover(account.value?.mayRead ?? [], prefix, endOf(prefix));
 
 /**
  * Returns the readable key ranges below a prefix, for a user who may not read the whole prefix.
  * @param {string} prefix
  */
 export const readableBelow = (prefix) =>
-  (account.value?.mayRead ?? []).filter(({ start }) =>
-    start.startsWith(prefix),
-  );
+  (account.value?.mayRead ?? []).filter(({ start }) => start.startsWith(prefix));

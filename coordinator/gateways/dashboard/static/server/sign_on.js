@@ -5,8 +5,9 @@
  * return to stays there too, and is only ever a fragment of this page's address.
  */
 
+import { notify } from "../lib/dialog.js";
 import { hasDrafts } from "../lib/drafts.js";
-import { takeLogin } from "./account.js";
+import { account, takeLogin } from "./account.js";
 import { change, read } from "./api.js";
 
 const ATTEMPT = "coordinator.sign-on.";
@@ -17,12 +18,9 @@ function takeResponse() {
   const query = location.search.slice(1);
   const state = new URLSearchParams(query).get("state");
   const begun = JSON.parse(localStorage.getItem(ATTEMPT + state) ?? "null");
-  for (const key of Object.keys(localStorage).filter((each) =>
-    each.startsWith(ATTEMPT),
-  )) {
+  for (const key of Object.keys(localStorage).filter((each) => each.startsWith(ATTEMPT))) {
     const { until } = JSON.parse(localStorage.getItem(key) ?? "{}");
-    if (key === ATTEMPT + state || until < Date.now())
-      localStorage.removeItem(key);
+    if (key === ATTEMPT + state || until < Date.now()) localStorage.removeItem(key);
   }
   if (state === null) return null;
   history.replaceState(null, "", `${location.pathname}#${begun?.place ?? ""}`);
@@ -42,20 +40,11 @@ export async function beginSignOn() {
   // Browsers open a tab only directly after a click.
   const tab = hasDrafts() ? window.open() : window;
   if (!tab)
-    throw new Error(
-      "Allow this page to open a tab, so that it keeps your unsaved changes.",
-    );
+    throw new Error("Allow this page to open a tab, so that it keeps your unsaved changes.");
   const isExtra = tab !== window;
   try {
-    const { url, state, attempt } = await post("/sign-on/browser", {
-      origin: location.origin,
-    });
-    const begun = {
-      attempt,
-      isExtra,
-      place: location.hash.slice(1),
-      until: Date.now() + KEPT_MS,
-    };
+    const { url, state, attempt } = await post("/sign-on/browser", { origin: location.origin });
+    const begun = { attempt, isExtra, place: location.hash.slice(1), until: Date.now() + KEPT_MS };
     localStorage.setItem(ATTEMPT + state, JSON.stringify(begun));
     if (isExtra) tab.opener = null;
     tab.location.href = url;
@@ -70,16 +59,14 @@ export async function finishSignOn() {
   if (!response) return;
   const { query, begun } = response;
   try {
-    if (!begun)
-      throw new Error(
-        "This browser has not begun this sign-on, or has already used it.",
-      );
-    await takeLogin(
-      await post("/sign-on/browser/finish", { attempt: begun.attempt, query }),
-    );
+    if (!begun) throw new Error("This browser has not begun this sign-on, or has already used it.");
+    await takeLogin(await post("/sign-on/browser/finish", { attempt: begun.attempt, query }));
     if (begun.isExtra) window.close();
   } catch (error) {
-    signOn.failure = /** @type {Error} */ (error).message;
+    const { message } = /** @type {Error} */ (error);
+    // Somebody who is still logged in does not see the login form.
+    if (account.value?.user) notify(message, { failed: true });
+    else signOn.failure = message;
   }
 }
 
@@ -87,5 +74,4 @@ export async function finishSignOn() {
  * @param {string} path
  * @param {unknown} document
  */
-const post = (path, document) =>
-  change("POST", path, document, {}, { readOnly: true });
+const post = (path, document) => change("POST", path, document, {}, { readOnly: true });

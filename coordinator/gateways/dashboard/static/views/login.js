@@ -58,11 +58,7 @@ export class LoginView {
         "form",
         { class: "login", onsubmit: (event) => this.#submit(event) },
         h("h1", null, "Log in"),
-        h(
-          "p",
-          { class: "quiet" },
-          "With the user and password that you use for coordctl.",
-        ),
+        h("p", { class: "quiet" }, "With the user and password that you use for coordctl."),
         h(
           "label",
           null,
