@@ -77,7 +77,14 @@ export function maskedPair(key, ...texts) {
  */
 export function maskedBytes(name, bytes) {
   const text = fromUtf8(bytes);
-  const original = text ?? toBinary(bytes);
+  // Of binary data, only readable passages are judged, because random bytes often look like `pw=…`.
+  const original =
+    text ??
+    `binary\n${
+      toBinary(bytes)
+        .match(/[ -~]{12,}/g)
+        ?.join("\n") ?? ""
+    }`;
   const shown = masked(name, original);
   return shown === original ? bytes : toUtf8(text === null ? MASK : shown);
 }

@@ -3,7 +3,7 @@
 import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyFromUrl, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
-import { secretsButton } from "../lib/secrets.js";
+import { secretsButton, shownOnce } from "../lib/secrets.js";
 import { counted, inLine, number, showKey, when } from "../lib/text.js";
 import { previewOf } from "../keys/folder_pane.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
@@ -22,7 +22,7 @@ const NAMING_MS = 500;
 /** The prefix of the cluster's internal keys, many of which change all the time. */
 const SYSTEM = "/system/";
 
-/** @typedef {{revision: number, time?: string, author?: string, change: any, key: string, id: string}} Event */
+/** @typedef {{revision: number, time?: string, author?: string, change: any, key: string, preview: Function, id: string}} Event */
 
 /** Returns why a key was deleted, or an empty string for an ordinary delete request. */
 const causeOf = ({ cause }) => (cause === "deleted" ? "" : cause.replaceAll("_", " "));
@@ -126,7 +126,8 @@ export class EventsView {
       // Don't store hidden system events, because they would push all other events out of the list.
       if (!this.system && key.startsWith(SYSTEM)) continue;
       this.#learnName(serviceOf(key));
-      list.unshift({ revision, time, author, change, key, id: `${revision} ${key}` });
+      const preview = shownOnce(() => previewOf(change));
+      list.unshift({ revision, time, author, change, key, preview, id: `${revision} ${key}` });
     }
     list.length = Math.min(list.length, EVENTS_MAX);
     this.draw();
@@ -259,7 +260,7 @@ export class EventsView {
   }
 
   /** @param {Event} event */
-  #event({ id, revision, time, author, change, key }) {
+  #event({ id, revision, time, author, change, key, preview }) {
     const deleted = change.type === "delete";
     const service = hiddenName(key);
     return h(
@@ -272,7 +273,7 @@ export class EventsView {
         h("span", { class: "quiet revision" }, number(revision)),
         h("span", { class: `badge ${deleted ? "bad" : ""}` }, deleted ? "deleted" : "written"),
         h("span", { class: "name" }, service && [h("b", null, inLine(service)), " "], showKey(key)),
-        deleted ? h("span", { class: "preview quiet" }, causeOf(change)) : previewOf(change),
+        deleted ? h("span", { class: "preview quiet" }, causeOf(change)) : preview,
         h("span", { class: "author quiet" }, author && inLine(author)),
       ),
     );
