@@ -204,6 +204,6 @@ def test_wrong_keys_and_secrets_are_refused(page, root, key):
         fault.wait_for(state="detached")
         give()
         fault.get_by_text("This is a private key").wait_for()
-        assert not pem.input_value()
+        assert not pem.input_value().strip()
     dialog.get_by_role("button", name="Cancel").click()
     assert page.get_by_role("textbox", name="Value").input_value() == "pin: x\n"

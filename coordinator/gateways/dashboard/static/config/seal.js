@@ -76,6 +76,8 @@ export async function sealAt(key, text, cursor, memory) {
   const takeKey = (field, pem) => {
     const refused = isPrivateKey(pem);
     if (refused || field.value !== pem) field.value = refused ? "" : pem;
+    // A browser may insert the last line break of a refused key afterwards, which must not remove the message.
+    if (!pem.trim()) return;
     complain(
       refused && "This is a private key, which only programs need. Give the .pub file instead.",
     );
