@@ -39,6 +39,7 @@ FOLLOWED_ELSEWHERE = {
     "--sealed needs --public-key": "unit/cli/test_config_sealed.py::test_mistakes_store_nothing",
     "another of Spring's modes": "clients/test_spring_sealed.py::test_values_of_all_modes_are_resealed",
     "the code has expired": "unit/cli/test_device_login.py::test_it_stops_at_the_expiry_and_at_a_refusal",
+    "has a mask in place": "unit/cli/test_secrets.py::test_a_masked_flag_is_not_stored",
     "ends the wait": "unit/test_lock_wait.py::test_the_library_says_how_long_the_wait_lasts_and_how_to_end_it",
     "a part is written": "unit/subtrees/test_kinds.py::test_who_loses_the_role_root_writes_for_no_further_owner",
     "`coordctl {}` restores": "unit/cli/test_rollback.py::test_undo_leads_on_after_a_compaction",
