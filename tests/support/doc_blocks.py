@@ -111,7 +111,9 @@ def _step(block: Block) -> str:
     if block.language == "python":
         step = f"python -c {shlex.quote(step)}\n"
     if "password" in words:
-        typed = f'coordctl() {{ command coordctl "$@" <<<{shlex.quote(words["password"])}; }}'
+        # Hashing a password can take longer than the default timeout on a busy machine.
+        password = shlex.quote(words["password"])
+        typed = f'coordctl() {{ command coordctl --timeout 60 "$@" <<<{password}; }}'
         step = f"{typed}\n{step}unset -f coordctl\n"
     if "background" in words:
         step = f"terminal={block.terminal}\n( (\n{step}) >>$terminal 2>>$terminal.errors & )\n"
