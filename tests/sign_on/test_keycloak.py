@@ -239,7 +239,7 @@ def test_a_person_works_with_coordctl_until_she_leaves_her_group(world, browser,
     assert terminal.run("config", "set", "shop", "port=84")[0] == 0
     assert world.author(SHOP).startswith("sso~dora~")
     code, output = terminal.run("get", MAIL)
-    assert code == 1 and "may not" in output
+    assert code == 1 and "permission denied" in output
 
     world.root.delete_user(world.author(SHOP))
     code, output = terminal.run("get", SHOP)
