@@ -124,7 +124,7 @@ PACKAGES = {
     ),
     "checks": allow(
         f"net.outbound {GATEWAY}",
-        "aiohttp yarl grpc grpc_health msgspec structlog",
+        "aiohttp yarl grpc grpc_health msgspec structlog coordinator_common.masking",
     ),
     "api": allow(
         "errors settings.core net.rpc net.batches net.protobuf net.proxies naming access audit catalog "
