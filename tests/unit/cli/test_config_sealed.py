@@ -93,7 +93,8 @@ def test_only_a_program_with_the_key_reads_it(live):
 @pytest.mark.parametrize("format", ["yaml", "json", "toml", "properties", "env"])
 def test_each_format_is_sealed_pulled_pushed_and_resealed(live, format):
     live.client.put(f"/config/shop/default.{format}", "{}" if format == "json" else "")
-    store(live, "password", SECRET)
+    live.run("config", "set", "shop", "password=old")
+    assert "stays in history" in store(live, "password", SECRET).stderr
     live.run("config", "pull", "git")
     live.client.delete("/config/", prefix=True)
     live.run("config", "push", "git")

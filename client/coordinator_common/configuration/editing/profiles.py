@@ -40,7 +40,7 @@ from coordinator_common.configuration.names import (
 from coordinator_common.configuration.placeholders import text_of
 from coordinator_common.configuration.profiles import is_condition
 from coordinator_common.configuration.rollouts import NEXT
-from coordinator_common.configuration.sealed import is_sealed
+from coordinator_common.configuration.sealed import PREFIX, is_sealed
 from coordinator_common.configuration.sources import Documents, Request, Source
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import Properties, Written, is_empty
@@ -131,6 +131,8 @@ class ProfileEditor:
             raise CannotEdit(
                 f"it is {kind_of(old[0])}: name one value in it, or give all of it with --json"
             )
+        if old and not is_empty(old[0]):
+            self._remark_on_sealing(name, old[0], value)
         if place.format in ("", *TEXT_FORMATS):
             if isinstance(value, list | dict):
                 raise CannotEdit(
@@ -305,15 +307,19 @@ class ProfileEditor:
         below = [steps_of(name)[len(edit.steps) :] for name in named(merged, edit.path)]
         return not below or not all(steps and steps[0].joined for steps in below)
 
+    def _remark_on_sealing(self, name: str, old: Any, value: Any) -> None:
+        in_clear = [not str(each).startswith((PREFIX, "${")) for each in (old, value)]
+        if is_sealed(old) and in_clear[1]:
+            self._remarks.append(f"{name} was sealed, and is now stored in clear")
+        elif is_sealed(value) and in_clear[0]:
+            self._remarks.append(
+                f"the earlier value of {name} stays in history and backups, in clear: use a new secret"
+            )
+
     def _remark_on_type(self, name: str, old: Sequence[Any], value: Any) -> None:
-        if old and is_sealed(old[0]) != is_sealed(value):
-            if not is_sealed(value):
-                self._remarks.append(f"{name} was sealed, and is now stored in clear")
-            elif not (is_empty(old[0]) or str(old[0]).startswith("${")):
-                self._remarks.append(
-                    f"the earlier value of {name} stays in history and backups, in clear: use a new secret"
-                )
-        elif old and isinstance(old[0], str | int | float) and kind_of(old[0]) != kind_of(value):
+        if is_sealed(value):
+            return
+        if old and isinstance(old[0], str | int | float) and kind_of(old[0]) != kind_of(value):
             if not any(isinstance(each, str) and "${" in each for each in (old[0], value)):
                 self._remarks.append(
                     f"{name} was {kind_of(old[0])}, and is now {kind_of(value)}; --json lets you choose the type"
