@@ -122,7 +122,8 @@ def reseal(
     if not (old_keys or old_passphrase_file):
         raise click.UsageError("give --old-key or --old-passphrase-file")
     password, passphrase = (
-        file and read_password(file, "") for file in (old_store_password_file, old_passphrase_file)
+        read_password(file, "") if file else None
+        for file in (old_store_password_file, old_passphrase_file)
     )
     with usable_keys():
         new = sealing.read_public_key(public_key)
