@@ -216,6 +216,7 @@ def test_placeholders_never_bury_cipher_text():
     assert [*opened.values()] == [SECRET, SECRET, f"x/{SECRET}", SECRET, f"x/{SECRET}"]
 
 
+@pytest.mark.full
 def test_mistakes_store_nothing(live):
     too_long = "x" * (config_sealing.SECRET_SIZE_BYTES_MAX + 1)
     for secret in ("", "\n", sealed(), b"\xff", too_long):
@@ -242,6 +243,7 @@ def test_mistakes_store_nothing(live):
         live.client.config("shop", key_file="shop.key", keep_sealed=True)
 
 
+@pytest.mark.full
 def test_every_damage_is_noticed():
     keys, data = sealing.KeyFile("shop.key"), base64.b64decode(sealed().removeprefix(PREFIX))
     for at in range(len(data)):
@@ -286,6 +288,7 @@ def test_resealing_changes_only_cipher_text_everywhere_in_one_revision(live):
     assert live.json(*ROTATE, "--old-key", "new.key")["revision"] is None
 
 
+@pytest.mark.full
 def test_resealing_says_what_is_left(live):
     live.client.put(DEFAULT, f"mine: '{sealed()}'\nother: '{PREFIX}AAAA'")
     live.client.put("/config/shop/prod.yaml", f"a: '{sealed()}'")
