@@ -71,15 +71,15 @@ def changes(client: Client, now: Rules, then: Rules, layout: Layout) -> list[Cha
     """Returns the changes from the rules `now` to the rules `then`, except for sign-on."""
     found = [*_of_roles(client, now, then, layout), *_of_users(client, now, then)]
     for limited in sorted(now.quotas | then.quotas):
-        subject, which = f"quota of the {limited}", limited._asdict()
+        subject = f"quota of the {limited}"
         if (limits := then.quotas.get(limited)) is None:
-            step = partial(client.delete_quota, **which)
+            step = partial(client.delete_quota, **limited._asdict())
             found.append(Change(Stage.REVOKE, "delete", subject, "", [step]))
         elif limits != now.quotas.get(limited):
             detail = _in_words(limits)
             if limited in now.quotas:
                 detail += f" (was {_in_words(now.quotas[limited])})"
-            step = partial(client.set_quota, **which | limits)
+            step = partial(client.set_quota, prefix=limited.prefix, user=limited.user, **limits)
             found.append(Change(Stage.GRANT, "set", subject, detail, [step]))
     return found
 
