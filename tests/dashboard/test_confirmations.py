@@ -202,6 +202,7 @@ ROWS = {
 
 WITHOUT_PREVIEW = {
     "access/form.js": ["the frame of the forms for users and roles"],
+    "access/passwords.js": ["Change your password"],
     "access/roles.js": ["Add a role", "Grant rights"],
     "access/users.js": [
         "Add a user",

@@ -34,7 +34,10 @@ export const isSecret = (name) => areSecret(below("", name.replace(rule.NAMED_BY
  * @returns {string}
  */
 export const mask = (name, text) =>
-  maskBelow(below("", name.replace(rule.NAMED_BY_USERS, "")), text).replace(all(rule.SEALED), "$1…$2");
+  maskBelow(below("", name.replace(rule.NAMED_BY_USERS, "")), text).replace(
+    all(rule.SEALED),
+    "$1…$2",
+  );
 
 /**
  * Masks a URL that may itself be a credential, as a webhook's is. Only its host and plain words remain.
@@ -42,7 +45,9 @@ export const mask = (name, text) =>
  */
 export function maskUrl(url) {
   const [, scheme = "", user, host, path, query] = rule.URL_PARTS.exec(url) ?? [];
-  const rest = path.replace(all(rule.UNUSUAL_SEGMENT), MASK) + query.replace(all(rule.QUERY_VALUE), `$1${MASK}`);
+  const rest =
+    path.replace(all(rule.UNUSUAL_SEGMENT), MASK) +
+    query.replace(all(rule.QUERY_VALUE), `$1${MASK}`);
   return `${scheme}${user ? `${MASK}@` : ""}${host}${rest}`;
 }
 
@@ -59,9 +64,13 @@ function areSecret(words) {
 }
 
 function maskBelow(words, text, depth = 0) {
-  if (areSecret(words)) return rule.HARMLESS.test(text.trim()) ? text : text.replace(all(rule.LINE), MASK);
+  if (areSecret(words))
+    return rule.HARMLESS.test(text.trim()) ? text : text.replace(all(rule.LINE), MASK);
   if (!text.includes("\n") && rule.ABOUT_SECRET.test(words)) words = " ";
-  const masked = depth < DEPTH_MAX && isJson(text) ? maskJson(words, text, depth) : maskShapes(maskLines(words, text));
+  const masked =
+    depth < DEPTH_MAX && isJson(text)
+      ? maskJson(words, text, depth)
+      : maskShapes(maskLines(words, text));
   return masked.replace(all(rule.PAIR), (pair, before, name, value) =>
     isSecret(name) ? before + maskBelow(below("", name), value) : pair,
   );
@@ -69,7 +78,10 @@ function maskBelow(words, text, depth = 0) {
 
 function maskShapes(text) {
   for (const shape of rule.SHAPES) text = text.replace(all(shape), `$1${MASK}`);
-  return text.replace(all(rule.URL_PATH), (_, host, path) => host + path.replace(all(rule.PATH_TOKEN), MASK));
+  return text.replace(
+    all(rule.URL_PATH),
+    (_, host, path) => host + path.replace(all(rule.PATH_TOKEN), MASK),
+  );
 }
 
 function isJson(text) {
@@ -100,7 +112,8 @@ function maskJson(words, text, depth) {
 }
 
 const indentOf = (line) => line.search(/[^ \t]|$/);
-const closes = (closer, text) => text.replaceAll("\\\\", "").replaceAll(`\\${closer}`, "").includes(closer);
+const closes = (closer, text) =>
+  text.replaceAll("\\\\", "").replaceAll(`\\${closer}`, "").includes(closer);
 
 function maskLines(words, text) {
   let parents = [[-1, words]];
@@ -154,7 +167,8 @@ function secretStart(line, parents) {
     if (areSecret(own) && /[^\]}, ]/.test(rest)) return [start, name ? column : indentOf(line)];
   }
   for (const inner of line.slice(start).matchAll(all(rule.INNER_NAME))) {
-    if (areSecret(below(" in ", inner[1] ?? inner[2]))) return [start + inner.index + inner[0].length, column];
+    if (areSecret(below(" in ", inner[1] ?? inner[2])))
+      return [start + inner.index + inner[0].length, column];
   }
   return [line.search(rule.PRIVATE_KEY), Infinity];
 }
