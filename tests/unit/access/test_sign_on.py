@@ -11,6 +11,7 @@ import jwt
 import pytest
 from aiohttp import web
 
+from coordinator.access import tokens
 from coordinator.access.identity import user_in
 from coordinator.access.sign_on import providers
 from coordinator.audit.entries import LOGIN
@@ -113,6 +114,14 @@ async def test_a_login_cannot_be_made_permanent(desk):
     assert user_in({"subject": [[("commonName", user)]]}) == ""
 
 
+async def test_a_ticket_ends_with_the_login(desk):
+    login, node = await desk.person(), desk.gated.node
+    ends_ms = node.clock.now_ms() + login.ttl_ms
+    ticket = tokens.issue_ticket(node.state.accounts, login.user, ends_ms // 1000 + 3600)
+    assert tokens.check_ticket(node.state.accounts, ticket, ends_ms - 60_000)
+    assert not tokens.check_ticket(node.state.accounts, ticket, ends_ms + 1000)
+
+
 async def test_running_logins_follow_the_groups_and_the_configuration(desk):
     first, job = await desk.person(groups=["shop", "billing"]), await desk.log_in_job()
     await desk.person(groups="shop")
@@ -179,6 +188,21 @@ async def test_a_job_needs_the_audience_and_all_claims_of_a_binding(desk):
     assert results == {"OK", "NO_ROLES", "LOGIN_FAILED"}
 
 
+async def test_an_issuer_of_jobs_needs_no_usable_endpoints(desk):
+    desk.provider.metadata["authorization_endpoint"] = "urn:kubernetes:programmatic_authorization"
+    assert await desk.log_in_job()
+    error = await refusal(desk.sign_on.metadata(desk.sign_on.people()))
+    assert "its authorization_endpoint must" in error.message
+
+
+async def test_an_address_counts_as_a_group_only_if_it_is_verified(desk):
+    await desk.configure({"groups_claim": "email", "groups": {"ann@example.com": ["ann"]}})
+    for verified in None, False, "false":
+        error = await refusal(desk.person(email="ann@example.com", email_verified=verified))
+        assert "not verified" in error.message
+    assert await desk.person(email="ann@example.com", email_verified=True)
+
+
 async def test_jobs_of_one_subject_do_not_share_the_roles_of_different_bindings(desk):
     production = desk.job | {"claims": {"project_id": 7, "environment": "live"}, "roles": ["ann"]}
     await desk.configure(more={"jobs": {"deploy": desk.job, "live": production}})
@@ -234,7 +258,7 @@ async def test_answers_of_a_provider_that_are_not_used(desk, monkeypatch):
         (web.Response(body=b" " * 600_000), "more than 524288 bytes"),
         (web.Response(body=b"<html>"), "malformed"),
         (web.json_response(good | {"issuer": provider.issuer + "/"}), "calls its issuer"),
-        (web.json_response(good | {"token_endpoint": "javascript:0"}), "its token_endpoint must"),
+        (web.json_response(good | {"jwks_uri": "javascript:0"}), "its jwks_uri must"),
     ):
         provider.handlers[DISCOVERY] = lambda _, answer=answer: asyncio.sleep(0, answer)
         assert why in (await refusal(desk.person())).message
@@ -288,6 +312,7 @@ async def test_a_configuration_is_checked_and_normalised(desk):
         ({}, {"audience": "coordinator"}, "must differ"),
         ({}, {"claims": {}}, "names your project"),
         ({}, {"claims": {"ref": "main", "aud": "ci"}}, "names your project"),
+        *(({}, {"claims": {each: "a"}}, "names your") for each in ("job_workflow_ref", "actor")),
         *(({}, {"claims": {"sub": each}}, "claims.sub: must") for each in ("", [], "repo:*")),
     ):
         with pytest.raises(grpc.aio.AioRpcError, match=why):

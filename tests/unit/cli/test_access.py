@@ -272,6 +272,8 @@ def test_sign_on_is_checked_compared_and_exported_without_its_secret(live, monke
     assert export(live) == SIGN_ON
     monkeypatch.setenv("CLIENT_SECRET", "another")
     assert apply(live, SIGN_ON).stdout == "set sign_on: a new client secret\n"
+    monkeypatch.setenv("CLIENT_SECRET", "another\r\n")
+    assert "sign_on" not in apply(live, SIGN_ON).stdout
     monkeypatch.delenv("CLIENT_SECRET")
     assert apply(live, SIGN_ON, "--prune").stdout == "nothing to change\n"
     assert apply(live, NOTHING).stdout == "nothing to change\n"

@@ -88,3 +88,30 @@ def test_users_and_marks_do_not_pile_up(monkeypatch):
         cluster.sign_on(number)
     assert cluster.numbers() == [0, 5, 6, 7]
     assert len(cluster.accounts.sign_on) == 5 and cluster.accounts.deleted(name(1)) is None
+
+
+def test_a_new_user_examines_only_some_of_the_others(monkeypatch):
+    monkeypatch.setattr(rules, "USERS_MAX", 40)
+    monkeypatch.setattr(rules, "EXAMINED_AT_ONCE", 4, raising=False)
+    cluster, examined = Cluster(), []
+    for number in range(0, 80, 2):
+        cluster.sign_on(number)
+        cluster.run(c.Write(c.Put(b"/%d" % number, b""), author=name(number)))
+    cluster.now_ms += 61_000
+    count = cluster._count_holdings
+    monkeypatch.setattr(cluster, "_count_holdings", lambda user: examined.append(user) or count(user))
+    for number in reversed(range(1, 80, 2)):
+        examined.clear()
+        assert cluster.sign_on(number) == Done() and len(examined) <= 4
+    assert cluster.numbers() == [*range(1, 80, 2)]
+
+
+def test_nobody_keeps_old_roles_because_the_new_ones_are_too_many(monkeypatch):
+    monkeypatch.setattr("coordinator.state.accounts.ROLES_PER_USER_MAX", 1)
+    cluster = Cluster()
+    cluster.sign_on(1)
+    for role in "ab":
+        cluster.change(c.AddRole(role))
+    people = People("issuer", "client", groups={"ops": ("a", "b")})
+    cluster.change(c.SetSignOn(Config(people=people)))
+    assert cluster.accounts.user(name(1)).roles == ()

@@ -8,7 +8,9 @@ import pytest
 from coordinator.audit.entries import CHANGE
 from coordinator.audit.files import Query
 from coordinator.net.outbound.resolver import Resolver
-from coordinator.state.commands import Compact
+from coordinator.state.commands import Compact, SetSignOn, SignOnUser, UseVersion
+from coordinator.state.sign_on.config import Config, People
+from coordinator.state.sign_on.rules import configured
 from tests.unit.features.webhooks.conftest import Stage, Target, open_stage
 
 
@@ -92,6 +94,19 @@ async def test_there_is_a_limit_even_for_simultaneous_requests(
         refused = [reply for reply in replies if "secret" not in reply]
         assert {reply["reason"] for reply in refused} == {"TOO_MANY_WEBHOOKS"}
         assert len(refused) == 3 and len((await stage.ask("GET", ""))["webhooks"]) == 3
+
+
+async def test_a_short_login_gets_no_lasting_access(stage: Stage, target: Target) -> None:
+    await stage.use_accounts()
+    await stage.propose(UseVersion(6))
+    people = People("issuer", "client", groups={"ann": ("ann",), "root": ("root",)})
+    await stage.change_accounts(SetSignOn(Config(people=people)))
+    revision = configured(stage.bus.nodes[0].state.accounts).revision
+    user, body, replies = "sso~p~0123456789ab", {"url": target.url(), "prefix": "/a/"}, []
+    for group in people.groups:
+        await stage.change_accounts(SignOnUser(user, "digest", (group,), revision))
+        replies.append(await stage.ask("POST", "", body, Authorization=stage.login(user)))
+    assert "outlast" in replies[0].get("error", "") and replies[1]["state"] == "active"
 
 
 async def test_users_only_see_their_own(stage: Stage, target: Target) -> None:

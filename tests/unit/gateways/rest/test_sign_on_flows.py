@@ -9,10 +9,11 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import pytest
 from aiohttp import web
 
+from coordinator.access.login_queue import LoginQueue
 from coordinator.access.sign_on.flows import ATTEMPT_S_MAX
 from coordinator.settings.core import Limits
 from coordinator.state.commands import SetSignOn, UseVersion
-from coordinator.state.sign_on.config import Config, People
+from coordinator.state.sign_on.config import Config, Job, People
 from tests.support.oidc_provider import Provider
 from tests.support.waiting import soon, until
 from tests.unit.gateways.rest.conftest import Reply, Rest, change, serving
@@ -36,10 +37,10 @@ class Stage:
             "authorization_response_iss_parameter_supported": True,
         }
 
-    async def configure(self, client_id: str = "coordinator") -> None:
+    async def configure(self, client_id: str = "coordinator", secret: str = "", **more) -> None:
         groups = {"shop": ("root",)}
         people = People(self.provider.issuer, client_id, dashboards=(DASHBOARD,), groups=groups)
-        await change(self.rest, SetSignOn(Config(people=people)))
+        await change(self.rest, SetSignOn(Config(people=people, **more), secret))
 
     def _code_for(self, request: dict[str, str]) -> str:
         self.requests[code := secrets.token_hex()] = request
@@ -187,6 +188,73 @@ async def test_a_device_polls_until_the_person_confirms(stage):
     stage.error = ""
     assert (await stage.poll(begun)).json["user"].startswith("sso~ann~")
     assert "was used" in refusal(await stage.poll(begun))
+
+
+async def test_groups_that_the_id_token_lacks_come_from_the_userinfo_endpoint(stage):
+    async def serve(request):
+        assert request.headers["Authorization"] == "Bearer a"
+        return web.json_response(info)
+
+    info = {"sub": "1", "preferred_username": "anna", "groups": ["shop"]}
+    stage.provider.handlers["/userinfo"] = serve
+    stage.provider.metadata["userinfo_endpoint"] = f"{stage.provider.issuer}/userinfo"
+    stage.claims = {"groups": []}
+    assert (await stage.finish(await stage.begin())).reason == "NO_ROLES"
+    assert "/userinfo" not in stage.provider.requests
+
+    stage.claims = {"groups": None, "preferred_username": None}
+    assert (await stage.finish(await stage.begin())).json["user"].startswith("sso~anna~")
+    assert (await stage.poll((await stage.post("device")).json)).status == 200
+    info["sub"] = "2"
+    assert "another subject" in refusal(await stage.finish(await stage.begin()))
+    info = {"sub": "1"}
+    assert (await stage.finish(await stage.begin())).reason == "NO_ROLES"
+
+
+async def test_a_client_with_a_secret_is_named_as_strict_providers_expect(stage):
+    named = []
+
+    def noting(handler):
+        async def handle(request):
+            named.append(("Authorization" in request.headers, "client_id" in await request.post()))
+            return await handler(request)
+
+        return handle
+
+    for path in "/token", "/device":
+        stage.provider.handlers[path] = noting(stage.provider.handlers[path])
+    await stage.finish(await stage.begin())
+    await stage.configure(secret="s")
+    await stage.finish(await stage.begin())
+    await stage.poll((await stage.post("device")).json)
+    assert named == [(False, True), (True, False), (True, True), (True, True)]
+
+
+async def test_the_page_for_a_device_may_have_the_name_that_google_gives_it(stage):
+    url = stage.provider.issuer
+    codes = {"device_code": "d", "user_code": "u", "expires_in": 60, "verification_url": url}
+    stage.provider.handlers["/device"] = lambda _: asyncio.sleep(0, web.json_response(codes))
+    assert (await stage.post("device")).json["url"] == url
+
+
+async def test_the_wait_for_a_turn_does_not_use_up_the_time_of_a_request(stage, monkeypatch):
+    queued, timing = LoginQueue.run, type(stage.rest.node.timing)
+    usual = timing.deadline
+
+    async def run(*arguments):
+        monkeypatch.setattr(timing, "deadline", usual)
+        return await queued(*arguments)
+
+    monkeypatch.setattr(LoginQueue, "run", run)
+    job = Job(stage.provider.issuer, "ci", {"sub": "1"}, ("root",))
+    await stage.configure(jobs={"deploy": job})
+    for path, body in (
+        ("/sign-on/browser", {"origin": DASHBOARD}),
+        ("/login/job", {"jwt": stage.provider.jwt(aud="ci")}),
+    ):
+        # A deadline that is set before the turn has passed by then.
+        monkeypatch.setattr(timing, "deadline", lambda self: 0)
+        assert (await stage.rest.ask("POST", path, body)).status == 200
 
 
 async def test_a_slow_or_broken_provider_holds_up_nobody_else(stage):
