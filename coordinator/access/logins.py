@@ -182,10 +182,10 @@ class Logins:
         """
         await self.queue.run(_source(), name, partial(asyncio.sleep, 0))
 
-    async def admit(self, name: str, deadline: float) -> None:
+    async def admit(self, name: str) -> None:
         """Takes a turn, and waits until this member is up to date. Raises RequestError if authentication is off."""
         await self.take_turn(name)
-        await self._node.read(local=False, min_revision=0, deadline=deadline)
+        await self._node.read(local=False, min_revision=0, deadline=self._node.timing.deadline())
         if not self._node.state.accounts.enabled:
             raise authentication_off()
 

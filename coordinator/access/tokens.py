@@ -16,6 +16,7 @@ import msgspec
 
 from coordinator.state.accounts import SECRET_BYTES, Accounts
 from coordinator.state.model import ApiToken
+from coordinator.state.sign_on.rules import identity_of
 
 SIGNATURE_BYTES = 32
 JOIN_SECRET_BYTES = 18
@@ -111,9 +112,12 @@ def issue(
 def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
     """Returns a ticket: a limited credential for use in a URL, which only allows receiving change notifications.
 
-    Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers.
+    Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers. A ticket does
+    not outlast the last login of a user of single sign-on.
     """
     record = accounts.user(user)
+    if (identity := identity_of(accounts, user)) is not None and identity.user == user:
+        expires_s = min(expires_s, identity.until_ms // 1000)
     body = _encode((user, 0 if record is None else record.epoch, expires_s * 1000))
     return seal(secret_of(accounts), body, b"ticket\0")
 

@@ -33,8 +33,7 @@ class SignOnMethods:
 
     async def login_job(self, call: Call, request: pb.LoginJobRequest) -> pb.LoginResponse:
         """Returns a token for the JWT of a CI job."""
-        deadline = deadline_of(call, self._node.timing)
-        user, token, ttl_ms = await self._logins.sign_on.log_in_job(request.jwt, deadline)
+        user, token, ttl_ms = await self._logins.sign_on.log_in_job(request.jwt)
         header = render.header(self._node)
         return pb.LoginResponse(header=header, token=token, ttl_ms=ttl_ms, user=user)
 

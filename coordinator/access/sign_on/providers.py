@@ -38,8 +38,8 @@ class Metadata(msgspec.Struct, frozen=True):
     authorization_endpoint: str = ""
     token_endpoint: str = ""
     device_authorization_endpoint: str = ""
+    userinfo_endpoint: str = ""
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
-    code_challenge_methods_supported: tuple[str, ...] = ()
     authorization_response_iss_parameter_supported: bool = False
 
 
@@ -145,15 +145,18 @@ class Providers:
         self._now_s = now_s
         self._documents: dict[tuple[str, str, type], _Document] = {}
 
-    async def metadata(self, issuer: str, ca: str) -> Metadata:
-        """Returns an issuer's metadata, all of whose URLs are safe to use."""
+    async def metadata(self, issuer: str, ca: str, *, endpoints: bool = False) -> Metadata:
+        """Returns an issuer's metadata. Its `jwks_uri` is safe to use, and with `endpoints` all its URLs are.
+
+        Issuers of Kubernetes, which sign nobody on, have a URN in place of an endpoint.
+        """
         url = issuer.removesuffix("/") + "/.well-known/openid-configuration"
         found = await self._get(url, ca, Metadata)
         if found.issuer != issuer:
             raise unavailable(url, f"it calls its issuer {found.issuer!r}, and not {issuer!r}")
         for name, value in msgspec.structs.asdict(found).items():
             try:
-                if name == "jwks_uri" or (name.endswith("_endpoint") and value):
+                if name == "jwks_uri" or (endpoints and name.endswith("_endpoint") and value):
                     check_url(value, loopback=is_loopback(issuer))
             except ValueError as error:
                 raise unavailable(url, f"its {name} {error}") from None

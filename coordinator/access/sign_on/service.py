@@ -59,7 +59,7 @@ class SignOn:
     """A node's part in single sign-on. All methods raise RequestError."""
 
     def __init__(
-        self, node: Node, admit: Callable[[str, float], Awaitable[None]], record: Record
+        self, node: Node, admit: Callable[[str], Awaitable[None]], record: Record
     ) -> None:
         """`node` must have all rights. `admit` is `Logins.admit`, and `record` writes to the audit log."""
         self._node = node
@@ -75,9 +75,9 @@ class SignOn:
         """Returns the people's provider as far as this member knows; None if people can't sign on."""
         return self._configured.config.people if self._node.state.accounts.enabled else None
 
-    async def begin(self, deadline: float) -> People:
+    async def begin(self) -> People:
         """Waits for a turn in the login queue, and returns the people's provider. Each step of a flow begins so."""
-        await self._admit(PERSON, deadline)
+        await self._admit(PERSON)
         if (people := self.people()) is None:
             raise RequestError(
                 Status.FAILED_PRECONDITION,
@@ -89,7 +89,7 @@ class SignOn:
 
     async def metadata(self, people: People) -> Metadata:
         """Returns the metadata of the people's provider."""
-        return await self.providers.metadata(people.issuer, people.ca)
+        return await self.providers.metadata(people.issuer, people.ca, endpoints=True)
 
     async def post(
         self, people: People, url: str, form: Mapping[str, str]
@@ -103,6 +103,9 @@ class SignOn:
         elif secret:
             pair = f"{quote_plus(people.client_id)}:{quote_plus(secret)}"  # RFC 6749, section 2.3.1
             authorization = f"Basic {base64.b64encode(pair.encode()).decode()}"
+            # With a code, Okta takes the id in the form for second credentials. The device flow needs it at others.
+            if "code" in form:
+                del form["client_id"]
         status, body = await providers.request(url, people.ca, form, authorization)
         return status, providers.decoded(url, status, body, dict[str, Any])
 
@@ -139,9 +142,9 @@ class SignOn:
         self,
         people: People,
         id_token: str,
-        deadline: float,
         *,
         nonce: str | None,
+        access_token: str = "",
         once: Once | None = None,
     ) -> SignedOn:
         """Logs in with an ID token from the provider's token endpoint (OpenID Connect Core, section 3.1.3.7)."""
@@ -156,6 +159,10 @@ class SignOn:
                 raise refused("the ID token was issued to another client")
             if nonce is not None and claims.get("nonce") != nonce:
                 raise refused("the ID token belongs to another attempt: sign on again")
+            if access_token and jwts.claim(claims, people.groups_claim) is None:
+                claims = await self._user_info(people, access_token, claims["sub"]) | claims
+            if people.groups_claim == "email" and claims.get("email_verified") is not True:
+                raise refused("the provider has not verified your email address: confirm it there")
             groups = jwts.texts_of(jwts.claim(claims, people.groups_claim))
             name = jwts.text_of(jwts.claim(claims, people.name_claim)) or claims["sub"]
             user, digest = _named(PERSON, name, people.issuer, claims["sub"])
@@ -165,12 +172,25 @@ class SignOn:
             if not groups:
                 why = f"the provider names no groups for you in the claim {people.groups_claim}, so you have no role"
             change = SignOnUser(user, digest, grounds, configured.revision, mark)
-            return await self._log_in(change, why, deadline, details)
+            return await self._log_in(change, why, details)
 
-    async def log_in_job(self, jwt: str, deadline: float) -> SignedOn:
+    async def _user_info(self, people: People, access_token: str, subject: str) -> dict[str, Any]:
+        """Returns the claims that a provider may leave out of its ID tokens (OpenID Connect Core, section 5.3)."""
+        if not (url := (await self.metadata(people)).userinfo_endpoint):
+            return {}
+        status, body = await providers.request(url, people.ca, None, f"Bearer {access_token}")
+        if status in (401, 403):
+            return {}
+        if status != 200:
+            raise providers.unavailable(url, f"HTTP status {status}")
+        if (found := providers.decoded(url, status, body, dict[str, Any])).get("sub") != subject:
+            raise refused("the provider's UserInfo endpoint describes another subject")
+        return found
+
+    async def log_in_job(self, jwt: str) -> SignedOn:
         """Logs in with the JWT of a CI job."""
         with self.recorded(success=True) as details:
-            await self._admit(JOB, deadline)
+            await self._admit(JOB)
             issuer = await asyncio.to_thread(jwts.claimed_issuer, jwt)
             configured = self._configured
             config = configured.config
@@ -192,7 +212,7 @@ class SignOn:
             # Jobs with one subject but different bindings are different users, so that neither gets the other's roles.
             user, digest = _named(JOB, grounds[0], first.issuer, claims["sub"], *grounds)
             change = SignOnUser(user, digest, grounds, configured.revision)
-            return await self._log_in(change, why, deadline, details)
+            return await self._log_in(change, why, details)
 
     async def _verified(
         self, jwt: str, provider: People | Job, audiences: tuple[str, ...], details: dict[str, str]
@@ -208,10 +228,10 @@ class SignOn:
         return claims
 
     async def _log_in(
-        self, change: SignOnUser, why_no_roles: str, deadline: float, details: dict[str, str]
+        self, change: SignOnUser, why_no_roles: str, details: dict[str, str]
     ) -> SignedOn:
         node, details["user"] = self._node, change.user
-        result = (await node.propose(ChangeAccounts(change, SYSTEM), deadline)).result
+        result = (await node.propose(ChangeAccounts(change, SYSTEM), node.timing.deadline())).result
         accounts = node.state.accounts
         identity = rules.identity_of(accounts, change.user)
         user = (

@@ -25,6 +25,8 @@ _COMMON_CLAIMS = {
     *("ref", "ref_type", "ref_path", "ref_protected", "base_ref", "head_ref", "deployment_tier"),
     *("environment", "environment_protected", "environment_action", "runner_environment"),
     *("repository_visibility", "project_visibility", "user_access_level"),
+    *("job_workflow_ref", "job_workflow_sha", "workflow_sha", "sha", "actor", "actor_id"),
+    *("run_attempt", "run_number", "runner_id", "job_source"),
 }
 """Claims of GitHub and GitLab whose values a stranger's project can have too."""
 

@@ -15,7 +15,7 @@ import msgspec
 
 from coordinator.access.changes import change
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status, invalid
+from coordinator.errors import RequestError, Status, invalid, permission_denied
 from coordinator.features.webhooks.definitions import (
     ALL_DEFINITIONS,
     Progress,
@@ -50,6 +50,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import RangeResult, TxnResult
+from coordinator_common.sign_on import is_signed_on
 from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import StuckWebhook
 from coordinator_common.services.check_definitions import InvalidCheck
@@ -143,6 +144,10 @@ class WebhookManager:
         `start_field` is the name of `start` in error messages.
         """
         client.node.require(Range(select(self._limits, prefix, key, service)))
+        if is_signed_on(client.node.user):
+            raise permission_denied(
+                "a webhook would outlast your single sign-on: create it as a local user, such as your program's"
+            )
         await self._check_url(url)
         await _read(client)
         self._check_start(start, start_field)

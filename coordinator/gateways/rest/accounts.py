@@ -125,7 +125,7 @@ async def log_in(call: HttpCall, body: Credentials) -> Login:
 
 async def log_in_job(call: HttpCall, body: JobCredentials) -> Login:
     """Exchanges the JWT of a CI job for a short-lived bearer token, if it matches a binding of single sign-on."""
-    login = await call.logins.sign_on.log_in_job(body.jwt, call.deadline_s())
+    login = await call.logins.sign_on.log_in_job(body.jwt)
     return Login(token=login.token, expires_in_s=login.ttl_ms // 1000)
 
 

@@ -5,7 +5,7 @@ from the *grounds* of its last login: the person's groups, or the bindings that 
 """
 
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import batched, chain, islice
 
 from msgspec.structs import replace
 
@@ -29,6 +29,8 @@ IDLE_MS = 86_400_000
 """How long a user who has no keys is kept after its last login has expired."""
 REMOVED_AT_ONCE = 16
 """How many unused users or expired marks a login removes. It adds at most one of each."""
+EXAMINED_AT_ONCE = 256
+"""Among how many users a new user looks for unused ones, unless it needs room and these have none."""
 
 NO_ROLES = Failure(Code.ROLE_NOT_GRANTED, "no role is mapped")
 _NOT_CONFIGURED = Configured()
@@ -96,7 +98,8 @@ class SignOnRules:
             grounds = _remaining_grounds(identity, old, new)
             if grounds != identity.grounds:
                 self._accounts.load(replace(identity, grounds=grounds))
-            self._set_roles(identity.user, self._roles(identity.user, grounds))
+            if self._set_roles(identity.user, self._roles(identity.user, grounds)):
+                self._set_roles(identity.user, ())  # It would have too many, and must not keep the old ones.
         return Done()
 
     def admit(self, change: c.SignOnUser) -> Result:
@@ -136,8 +139,10 @@ class SignOnRules:
                 accounts.remove_of_sign_on(name)
         return Done()
 
-    def _identities(self) -> Iterator[Identity]:
-        found = self._accounts.sign_on.above(IDENTITIES)
+    def _identities(self, tag: str = "") -> Iterator[Identity]:
+        """Yields all identities, beginning after a tag."""
+        records, start = self._accounts.sign_on, IDENTITIES + tag
+        found = chain(records.above(start), records.between(IDENTITIES, start))
         return (each for each in found if isinstance(each, Identity))
 
     def _roles(self, user: str, grounds: tuple[str, ...]) -> tuple[str, ...]:
@@ -157,17 +162,20 @@ class SignOnRules:
     def _add(self, user: str, roles: tuple[str, ...]) -> Failure | None:
         """Adds a user, and removes some whose logins have expired.
 
-        A user who has sessions stays. One who is the author of keys, such as a webhook that acts with its rights, is
-        only removed to make room.
+        A user who has sessions stays. One who is the author of keys is only removed to make room. Tags are hashes, so
+        the users who follow the new one are a fair sample of all.
         """
-        identities = list(self._identities())
-        full = len(identities) >= USERS_MAX
+        full = self._accounts.sign_on.count(IDENTITIES, None) >= USERS_MAX
         before_ms = self._now_ms - (0 if full else IDLE_MS)
-        expired = sorted(
-            (held[1] > 0, each.until_ms, each.user)
-            for each in identities
-            if each.until_ms < before_ms and not (held := self._holdings(each.user))[0]
-        )
+        expired: list[tuple[bool, int, str]] = []
+        for some in batched(self._identities(user[-TAG_LENGTH:]), EXAMINED_AT_ONCE, strict=False):
+            expired = sorted(
+                (held[1] > 0, each.until_ms, each.user)
+                for each in some
+                if each.until_ms < before_ms and not (held := self._holdings(each.user))[0]
+            )
+            if expired or not full:
+                break
         unused = [name for has_keys, _, name in expired[:REMOVED_AT_ONCE] if not has_keys]
         if full and not expired:
             message = f"{USERS_MAX} people and jobs are signed on: try again later, or shorten login_ttl_s"

@@ -50,13 +50,13 @@ class Desk:
 
     async def person(self, token=None, once=None, **claims):
         token, people = token or self.id_token(**claims), self.sign_on.people()
-        return await self.sign_on.log_in_person(people, token, soon(), nonce="n", once=once)
+        return await self.sign_on.log_in_person(people, token, nonce="n", once=once)
 
     def job_jwt(self, **claims):
         return self.provider.jwt(**{"aud": "ci", "project_id": "7", "ref": "main"} | claims)
 
     async def log_in_job(self, **claims):
-        return await self.sign_on.log_in_job(self.job_jwt(**claims), soon())
+        return await self.sign_on.log_in_job(self.job_jwt(**claims))
 
     async def roles(self, login):
         """Returns the roles of a login, or None if it has ended."""
@@ -182,7 +182,7 @@ async def test_a_job_needs_the_audience_and_all_claims_of_a_binding(desk):
     for claims in {"aud": "coordinator"}, {"aud": ["ci", "coordinator"]}, {"azp": "coordinator"}:
         assert (await refusal(desk.log_in_job(**claims))).reason == "LOGIN_FAILED"
     async with Provider() as other:
-        await refusal(desk.sign_on.log_in_job(other.jwt(aud="ci"), soon()))
+        await refusal(desk.sign_on.log_in_job(other.jwt(aud="ci")))
         assert not other.requests
     results = {each.result for each in await desk.gated.audited() if each.kind == LOGIN}
     assert results == {"OK", "NO_ROLES", "LOGIN_FAILED"}

@@ -92,7 +92,7 @@ def test_users_and_marks_do_not_pile_up(monkeypatch):
 
 def test_a_new_user_examines_only_some_of_the_others(monkeypatch):
     monkeypatch.setattr(rules, "USERS_MAX", 40)
-    monkeypatch.setattr(rules, "EXAMINED_AT_ONCE", 4, raising=False)
+    monkeypatch.setattr(rules, "EXAMINED_AT_ONCE", 4)
     cluster, examined = Cluster(), []
     for number in range(0, 80, 2):
         cluster.sign_on(number)

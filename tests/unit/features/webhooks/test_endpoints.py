@@ -99,14 +99,13 @@ async def test_there_is_a_limit_even_for_simultaneous_requests(
 async def test_a_short_login_gets_no_lasting_access(stage: Stage, target: Target) -> None:
     await stage.use_accounts()
     await stage.propose(UseVersion(6))
-    people = People("issuer", "client", groups={"ann": ("ann",), "root": ("root",)})
+    people = People("issuer", "client", groups={"ops": ("root",)})
     await stage.change_accounts(SetSignOn(Config(people=people)))
     revision = configured(stage.bus.nodes[0].state.accounts).revision
-    user, body, replies = "sso~p~0123456789ab", {"url": target.url(), "prefix": "/a/"}, []
-    for group in people.groups:
-        await stage.change_accounts(SignOnUser(user, "digest", (group,), revision))
-        replies.append(await stage.ask("POST", "", body, Authorization=stage.login(user)))
-    assert "outlast" in replies[0].get("error", "") and replies[1]["state"] == "active"
+    user, body = "sso~p~0123456789ab", {"url": target.url(), "prefix": "/a/"}
+    await stage.change_accounts(SignOnUser(user, "digest", ("ops",), revision))
+    assert "outlast" in (await stage.ask("POST", "", body, Authorization=stage.login(user)))["error"]
+    assert await stage.ask("GET", "", Authorization=stage.login("root")) == {"webhooks": []}
 
 
 async def test_users_only_see_their_own(stage: Stage, target: Target) -> None:
