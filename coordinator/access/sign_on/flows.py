@@ -59,13 +59,12 @@ def _unusable(what: str) -> RequestError:
     return RequestError(Status.FAILED_PRECONDITION, "PROVIDER_UNSUITABLE", message)
 
 
-def _id_token_in(reply: dict[str, Any]) -> str:
-    """Returns the ID token in the reply of the token endpoint."""
+def _check_tokens(reply: dict[str, Any]) -> None:
+    """Raises RequestError unless the reply of the token endpoint has an ID token."""
     if "error" in reply:
         raise _refused_by_provider(reply)
-    if not isinstance(id_token := reply.get("id_token"), str):
+    if not isinstance(reply.get("id_token"), str):
         raise _unusable("has sent no ID token")
-    return id_token
 
 
 class Flows:
@@ -77,7 +76,7 @@ class Flows:
 
     async def begin_in_browser(self, origin: str) -> tuple[str, str, str]:
         """Returns the provider's URL for the dashboard at `origin`, the state in that URL, and the attempt."""
-        people = await self._begin()
+        people = await self._sign_on.begin()
         if origin not in people.dashboards:
             cure = "".join(f"open {each}, or " for each in people.dashboards[:1])
             raise RequestError(
@@ -104,7 +103,7 @@ class Flows:
 
     async def finish_in_browser(self, sealed: str, response: str) -> SignedOn:
         """Logs a person in. `response` is the query with which the provider has sent her browser back."""
-        people = await self._begin()
+        people = await self._sign_on.begin()
         with self._sign_on.recorded():
             attempt = self._open("browser", people, sealed)
             metadata = await self._sign_on.metadata(people)
@@ -129,12 +128,12 @@ class Flows:
                 code_verifier=self._derive("verifier", attempt.id),
             )
             reply = await self._post(people, metadata.token_endpoint, dict(parse_qsl(form)))
-            id_token = _id_token_in(reply)
-        return await self._log_in(people, attempt, id_token, self._derive("nonce", attempt.id))
+            _check_tokens(reply)
+        return await self._log_in(people, attempt, reply, self._derive("nonce", attempt.id))
 
     async def begin_on_device(self) -> tuple[DeviceCodes, str]:
         """Returns what the person must confirm at the provider, and the attempt."""
-        people = await self._begin()
+        people = await self._sign_on.begin()
         endpoint = (await self._sign_on.metadata(people)).device_authorization_endpoint
         if not endpoint:
             raise _unusable("does not offer the device flow")
@@ -143,6 +142,7 @@ class Flows:
         reply = await self._post(people, endpoint, self._request(people, id))
         if "error" in reply:
             raise _refused_by_provider(reply)
+        reply.setdefault("verification_uri", reply.get("verification_url"))  # Google's name for it
         try:
             codes = msgspec.convert(reply, DeviceCodes, strict=False)
         except msgspec.ValidationError as error:
@@ -153,7 +153,7 @@ class Flows:
 
     async def poll_for_device(self, sealed: str) -> SignedOn | str:
         """Logs in if the person has confirmed the code. Until then, returns `authorization_pending` or `slow_down`."""
-        people = await self._begin()
+        people = await self._sign_on.begin()
         with self._sign_on.recorded():
             attempt = self._open("device", people, sealed)
             endpoint = (await self._sign_on.metadata(people)).token_endpoint
@@ -163,11 +163,8 @@ class Flows:
             reply = await self._post(people, endpoint, dict(parse_qsl(form)))
             if reply.get("error") in ("authorization_pending", "slow_down"):
                 return str(reply["error"])
-            id_token = _id_token_in(reply)
-        return await self._log_in(people, attempt, id_token, None)
-
-    async def _begin(self) -> People:
-        return await self._sign_on.begin(self._node.timing.deadline())
+            _check_tokens(reply)
+        return await self._log_in(people, attempt, reply, None)
 
     async def _post(self, people: People, url: str, form: dict[str, str]) -> dict[str, Any]:
         """Returns the provider's reply, which may be a refusal. A failure of the provider is worth another try."""
@@ -177,11 +174,11 @@ class Flows:
         return reply
 
     async def _log_in(
-        self, people: People, attempt: _Attempt, id_token: str, nonce: str | None
+        self, people: People, attempt: _Attempt, reply: dict[str, Any], nonce: str | None
     ) -> SignedOn:
-        deadline = self._node.timing.deadline()
+        access_token = str(reply.get("access_token") or "")
         return await self._sign_on.log_in_person(
-            people, id_token, deadline, nonce=nonce, once=attempt.once
+            people, reply["id_token"], nonce=nonce, access_token=access_token, once=attempt.once
         )
 
     def _in_ms(self, seconds: int) -> int:
