@@ -112,8 +112,8 @@ def issue(
 def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
     """Returns a ticket: a limited credential for use in a URL, which only allows receiving change notifications.
 
-    Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers. A ticket does
-    not outlast the last login of a user of single sign-on.
+    Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers. A ticket
+    does not outlast the last login of a user of single sign-on.
     """
     record = accounts.user(user)
     if (identity := identity_of(accounts, user)) is not None and identity.user == user:

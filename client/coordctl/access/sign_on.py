@@ -16,7 +16,9 @@ def planned(client: Client, now: Rules, then: Rules) -> list[Change]:
     """Returns the change that the section needs, if any, and normalises `then.sign_on`. Raises Refused."""
     if not (now.sign_on or then.sign_on):
         return []
-    secret = os.environ.get(str(_flat(then.sign_on).get("people.client_secret_env", "")), "").strip()
+    secret = os.environ.get(
+        str(_flat(then.sign_on).get("people.client_secret_env", "")), ""
+    ).strip()
     change = partial(client.set_sign_on, then.sign_on or {}, client_secret=secret)
     try:
         found = change(dry_run=True)

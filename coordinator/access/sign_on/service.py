@@ -58,9 +58,7 @@ def _no_roles(why: str) -> RequestError:
 class SignOn:
     """A node's part in single sign-on. All methods raise RequestError."""
 
-    def __init__(
-        self, node: Node, admit: Callable[[str], Awaitable[None]], record: Record
-    ) -> None:
+    def __init__(self, node: Node, admit: Callable[[str], Awaitable[None]], record: Record) -> None:
         """`node` must have all rights. `admit` is `Logins.admit`, and `record` writes to the audit log."""
         self._node = node
         self._admit = admit

@@ -50,10 +50,10 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import RangeResult, TxnResult
-from coordinator_common.sign_on import is_signed_on
 from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import StuckWebhook
 from coordinator_common.services.check_definitions import InvalidCheck
+from coordinator_common.sign_on import is_signed_on
 from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
 ATTEMPTS_MAX = 10

@@ -99,7 +99,9 @@ class SignOnRules:
             if grounds != identity.grounds:
                 self._accounts.load(replace(identity, grounds=grounds))
             if self._set_roles(identity.user, self._roles(identity.user, grounds)):
-                self._set_roles(identity.user, ())  # It would have too many, and must not keep the old ones.
+                self._set_roles(
+                    identity.user, ()
+                )  # It would have too many, and must not keep the old ones.
         return Done()
 
     def admit(self, change: c.SignOnUser) -> Result:

@@ -99,7 +99,9 @@ def test_a_new_user_examines_only_some_of_the_others(monkeypatch):
         cluster.run(c.Write(c.Put(b"/%d" % number, b""), author=name(number)))
     cluster.now_ms += 61_000
     count = cluster._count_holdings
-    monkeypatch.setattr(cluster, "_count_holdings", lambda user: examined.append(user) or count(user))
+    monkeypatch.setattr(
+        cluster, "_count_holdings", lambda user: examined.append(user) or count(user)
+    )
     for number in reversed(range(1, 80, 2)):
         examined.clear()
         assert cluster.sign_on(number) == Done() and len(examined) <= 4

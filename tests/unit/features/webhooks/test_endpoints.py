@@ -104,7 +104,9 @@ async def test_a_short_login_gets_no_lasting_access(stage: Stage, target: Target
     revision = configured(stage.bus.nodes[0].state.accounts).revision
     user, body = "sso~p~0123456789ab", {"url": target.url(), "prefix": "/a/"}
     await stage.change_accounts(SignOnUser(user, "digest", ("ops",), revision))
-    assert "outlast" in (await stage.ask("POST", "", body, Authorization=stage.login(user)))["error"]
+    assert (
+        "outlast" in (await stage.ask("POST", "", body, Authorization=stage.login(user)))["error"]
+    )
     assert await stage.ask("GET", "", Authorization=stage.login("root")) == {"webhooks": []}
 
 
