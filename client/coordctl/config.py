@@ -1,6 +1,7 @@
 """The command `config`, which manages the documents that hold the settings of programs."""
 
 import shlex
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path, PurePath
 from typing import BinaryIO
@@ -96,6 +97,13 @@ def config() -> None:
     """Shows and changes the configuration of programs (docs/guides/app-settings.md)."""
 
 
+def mention_unknown_profiles(profiles: Iterable[str], kvs: Iterable[KeyValue]) -> None:
+    """Warns of each profile that none of these keys is for, because it may be misspelt."""
+    known = {place.profile for kv in kvs if (place := place_of(kv.key)) is not None}
+    for name in sorted({*profiles} - {*known, DEFAULT_PROFILE}):
+        print_error(f"no document is for the profile {name}")
+
+
 def _read(client: Client, application: str) -> tuple[KeyValue, ...]:
     return client.range(prefix_of(application), prefix=True).kvs
 
@@ -183,9 +191,7 @@ def show(
         masked = {} if options().printer.as_json else merged.masked()
     except InvalidDocument as error:
         raise InvalidArgument(str(error)) from None
-    known = {place.profile for kv in kvs if (place := place_of(kv.key)) is not None}
-    for name in sorted({*profile} - {*known, DEFAULT_PROFILE}):
-        print_error(f"no document is for the profile {name}")
+    mention_unknown_profiles(profile, kvs)
     origins = {
         str(name): source.title.removeprefix("coordinator:")
         for name, source in merged.origins.items()

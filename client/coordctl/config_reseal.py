@@ -6,6 +6,7 @@ It replaces cipher text by cipher text in the text of documents, so that everyth
 import json
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -17,11 +18,11 @@ from coordctl import arguments, output
 from coordctl.config import check_unchanged
 from coordctl.config_effect import report_effect, undo_command, wait_option
 from coordctl.config_sealing import key_path, usable_keys
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options
+from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
 from coordctl.passwords import read_password
-from coordinator_client import InvalidArgument, Key, KeyValue, Put
+from coordinator_client import InvalidArgument, Key, KeyValue, PermissionDenied, Put
 from coordinator_common.configuration.documents import read_properties
-from coordinator_common.configuration.keys import FILES, Place, place_of, prefix_of
+from coordinator_common.configuration.keys import FILES, SHARED, Place, place_of, prefix_of
 from coordinator_common.configuration.rollouts import NEXT, read_next
 from coordinator_common.configuration.sealed import PREFIX, is_sealed
 from coordinator_common.configuration.text import InvalidDocument, decode
@@ -136,10 +137,10 @@ def reseal(
             return value
         return None if (text := old.open(value)) is None else sealing.seal(text, new)
 
-    with options().connect() as client:
+    def plan(name: str) -> tuple[list[_Outcome], list[tuple[KeyValue, bytes]]]:
         outcomes: list[_Outcome] = []
         writes: list[tuple[KeyValue, bytes]] = []
-        for kv in list(client.range_all(prefix_of(application), prefix=True)):
+        for kv in list(client.range_all(prefix_of(name), prefix=True)):
             place = place_of(kv.key.removesuffix(NEXT.encode()))
             if (
                 place
@@ -150,6 +151,13 @@ def reseal(
                 outcomes += found
                 if any(each.state == RESEALED for each in found):
                     writes.append((kv, content))
+        return outcomes, writes
+
+    with options().connect() as client:
+        outcomes, writes = plan(application)
+        with suppress(PermissionDenied):
+            for kv, _ in plan(SHARED)[1] if application != SHARED else ():
+                warn(f"the shared {output.key(kv.key)} has the old key too: reseal `{SHARED}`")
         if not outcomes:
             raise InvalidArgument(
                 f"{application} has no {PREFIX} value in these profiles and labels"

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from coordctl import arguments
-from coordctl.config import label_option, profiles_of, profiles_option
+from coordctl.config import label_option, mention_unknown_profiles, profiles_of, profiles_option
 from coordctl.config_sealing import key_path, usable_keys
 from coordctl.options import options, shared_options
 from coordctl.processes import environment
@@ -68,12 +68,14 @@ def run(
     profiles = profiles_of(profile) or (DEFAULT_PROFILE,)
     request = Request((name,), profiles, label, Program(socket.gethostname()))
     with options().connect() as client:
-        revision = client.status().revision
-        entries = [
-            (kv.key, kv.value)
+        revision = client.range(prefix_of(name), prefix=True, count_only=True).revision
+        kvs = [
+            kv
             for each in request.all_applications
             for kv in client.range_all(prefix_of(each), prefix=True, revision=revision)
         ]
+    mention_unknown_profiles(profiles, kvs)
+    entries = ((kv.key, kv.value) for kv in kvs)
     given = environment.given()
     try:
         merged = Merged(find_sources(entries, request, given), given, opener=opener)

@@ -19,6 +19,7 @@ from coordinator_client import InvalidArgument
 from coordinator_common.configuration.sealed import InvalidKey, is_sealed
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.files import private
+from coordinator_common.masking import NOT_A_VALUE, has_mask
 lazy from coordinator_common.configuration.sealing import read_public_key, seal
 
 KEY_BITS = 3072
@@ -57,6 +58,8 @@ def sealed_assignment(words: Sequence[str], public_key: Path | None) -> str:
         secret = _piped_secret()
     if not secret.strip():
         raise click.UsageError("the secret is missing: standard input is empty")
+    if has_mask("", secret):
+        raise click.UsageError(f"the input {NOT_A_VALUE}")
     if is_sealed(secret):
         raise click.UsageError("the secret is sealed already: store it without --sealed")
     return f"{words[0]}={seal(secret, key)}"

@@ -268,6 +268,10 @@ def _masked(change: Change, value: Any) -> str | None:
     # What replaces a sealed value, or is replaced by one, is a secret under any name.
     if not is_sealed(value) and any(map(is_sealed, (*change.old, *change.inherited, *change.new))):
         masked = secrets.either(text, MASK)
+    elif change.name.endswith(
+        "].value"
+    ):  # Its name is in another field, and may be that of a secret.
+        masked = secrets.shown("secret", text)
     else:
         masked = secrets.shown(change.name, text)
     return None if masked == text else masked

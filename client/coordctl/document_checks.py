@@ -1,6 +1,6 @@
 """Checks the configuration documents among the keys that a command such as `put`, `txn` or `cp` writes.
 
-Other keys cost only a test of their prefix, so the parsers are imported lazily.
+Other keys are only checked for masks, so the parsers are imported lazily.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,7 +10,9 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_common.configuration import ROOT
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.validation import to_bytes
+lazy from coordctl import output
 lazy from coordctl.config_files.stored import read_entries
+lazy from coordinator_common import masking
 lazy from coordinator_common.configuration.review import check_writes, place_written
 
 _ROOT = ROOT.encode()
@@ -18,7 +20,7 @@ _SEQUENCE_NUMBER = b"0" * 10
 
 
 def require_storable(client: Client, operations: Sequence[Operation]) -> None:
-    """Raises InvalidArgument if operations that run together write a document that may not be stored.
+    """Raises InvalidArgument if operations that run together write a mask, or a document that may not be stored.
 
     Both branches of a transaction are checked, each together with the operations around it.
     """
@@ -28,6 +30,11 @@ def require_storable(client: Client, operations: Sequence[Operation]) -> None:
         for each in plain
         if isinstance(each, Put)
     }
+    for key, value in values.items():
+        if value.isascii() or (key.startswith(_ROOT) and place_written(key)):
+            continue
+        if masking.has_mask(key.decode(errors="replace"), value.decode(errors="replace")):
+            raise InvalidArgument(f"nothing was written: {output.key(key)} {masking.NOT_A_VALUE}")
     try:
         check_documents(client, values, [each for each in plain if isinstance(each, Delete)])
     except InvalidDocument as error:

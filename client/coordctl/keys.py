@@ -200,6 +200,7 @@ def get(
     """Prints the value of a key. Exits with 3 if nothing is found."""
     if after and not prefix:
         raise click.UsageError("--after needs --prefix")
+    secrets.reveal_to_programs()
     with options().connect() as client:
 
         def hint() -> None:
@@ -586,6 +587,7 @@ def watch(
     """Prints changes of a key as they happen, until interrupted."""
     if key.endswith(b"/") and not prefix:
         click.echo("watching this one key: add --prefix for the keys below it", err=True)
+    secrets.reveal_to_programs()
     seen = 0
     with (
         options().connect() as client,
@@ -668,6 +670,7 @@ def txn(file: BinaryIO, yes: bool) -> None:
     except TransactionError as error:
         raise click.UsageError(visible(f"{arguments.name_of(file)}: {error}")) from error
     note_transaction(nested)
+    secrets.reveal_to_programs()
     with options().connect() as client:
         nested = confirmed(client, nested, yes)
         require_storable(client, [nested])

@@ -10,7 +10,7 @@ from functools import partial
 import click
 
 from coordctl import output
-from coordctl.options import print_error
+from coordctl.options import options, print_error
 from coordinator_common.configuration.text import InvalidDocument, decode
 lazy from coordinator_common import masking
 lazy from coordinator_common.configuration.changes import show_difference
@@ -31,12 +31,18 @@ def revealed() -> bool:
     return bool(click.get_current_context().meta.get(_REVEALED))
 
 
+def reveal_to_programs() -> None:
+    """Lets a command that was asked for values mask them only on a terminal, because a pipe or file needs the data."""
+    if not options().printer.on_terminal:
+        click.get_current_context().meta[_REVEALED] = True
+
+
 def either(plain: str, masked: str) -> str:
     """Returns the version of a text that is to be printed."""
     if plain == masked or revealed():
         return plain
     meta = click.get_current_context().meta
-    if not meta.get(_TOLD):
+    if masking.MASK in masked and not meta.get(_TOLD):
         meta[_TOLD] = True
         print_error("secrets are masked; --show-secrets reveals them")
     return masked

@@ -104,6 +104,7 @@ OTHER_NAME = _pattern(
 INNER_NAME = _pattern(
     r"""(?<![\w.-])([\w.-]+)(?:\\?["']?[ \t]{0,40}(?:=>?|:(?!//|\d{2,5}\b))|>)[ \t]*"""
     r"|(?<![\w.-])(--[\w.-]+)[ \t]+"
+    r"|\{cipher\}[\w+/=]{30,}"  # Skips cipher text, whose end may look like `/Pw=`.
 )
 """A name within a line: in a connection string, a query, a comment, a command line, XML or nested braces."""
 OPENER = _pattern(r"""^(?:"{3}|'{3}|["'{[])""")
@@ -111,6 +112,11 @@ PRIVATE_KEY = _pattern(r"-----BEGIN [A-Z ]{0,30}PRIVATE KEY")
 NO_VALUE = _pattern(r"^(?:[&!]\S+[ \t]*)?(?:#.*)?$|^[{[]$")
 """What follows a name whose value or fields are on the next lines."""
 
+NOT_A_VALUE = "has a mask in place of a secret: use the real value, which --show-secrets or Show secrets reveals"
+"""The end of the message that refuses a value for which `has_mask` is true."""
+
+_PROBE = "x7Probe0x7Probe0x7Probe0"
+"""A text that the rule masks wherever a secret can stand."""
 _DEPTH_MAX = 3
 """How often JSON is looked for within a string of JSON."""
 _NOWHERE = 2**31
@@ -129,6 +135,20 @@ def mask(name: str, text: str) -> str:
     The value may be a whole document. The number of lines stays the same, and JSON under a plain name stays valid.
     """
     return SEALED.sub(r"\1…\2", _mask(_below("", NAMED_BY_USERS.sub("", name)), text))
+
+
+def has_mask(name: str, text: str) -> bool:
+    """Returns whether a value was copied from masked output, and so must not be stored.
+
+    Such a value is only masks, has one where a secret would stand, or has a shortened sealed value. Other bullets are
+    ordinary text, as in the number of a card, or in the placeholder of a form's field.
+    """
+    if re.search(r"\{cipher\}…[\w+/=]{8}", text):
+        return True
+    if MASK not in text or re.search(r"(?:placeholder|mask|hint)$", name, re.IGNORECASE):
+        return False
+    probed = re.sub(f"(?<!•){MASK}(?!•)", _PROBE, text)
+    return {*text.split()} == {MASK} or mask(name, probed).count(_PROBE) < probed.count(_PROBE)
 
 
 def mask_url(url: str) -> str:
@@ -277,7 +297,7 @@ def _secret_start(line: str, parents: list[tuple[int, str]]) -> tuple[int | None
         if _is_secret(own) and rest.strip("]}, "):
             return start, column if name else len(line) - len(line.lstrip(" \t"))
     for inner in INNER_NAME.finditer(line, start):
-        if _is_secret(_below(" in ", inner[1] or inner[2])):
+        if _is_secret(_below(" in ", inner[1] or inner[2] or "")):
             return inner.end(), column
     key = PRIVATE_KEY.search(line)
     return (key.start() if key else None), _NOWHERE

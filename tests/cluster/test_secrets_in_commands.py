@@ -49,15 +49,15 @@ COMMANDS = """
 none    0  put /app/token SECRET
 value   0  put /app/token SECRET --prev
 value   0  get /app/password
-table   0  get /app/ --prefix
-table   0  get /config/ --prefix
-table   0  get /services/ --prefix
+value   0  get /app/ --prefix
+value   0  get /config/ --prefix
+value   0  get /services/ --prefix
 none    0  ls /app
-table   0  watch /app/ --prefix --snapshot --count 1
-table   0  watch /app/password --revision 1 --prev --count 2
+value   0  watch /app/ --prefix --snapshot --count 1
+value   0  watch /app/password --revision 1 --prev --count 2
 table   0  history /app/password
 value   0  txn get.json
-table   0  txn range.json
+value   0  txn range.json
 none    0  edit /app/password
 none    0  cp /app/ /copy/ --dry-run
 none    0  cp /app/ /copy/

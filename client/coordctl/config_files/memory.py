@@ -22,6 +22,7 @@ from coordinator_common.configuration.pushes import (
     heading_of,
     record_key,
 )
+from coordinator_common.masking import SEALED
 
 
 @dataclass(frozen=True)
@@ -78,6 +79,12 @@ class Memory:
         # Versions that are newer than the read make the push fail anyway.
         before = kv.mod_revision + 1 if kv else 0
         versions = self._client.history(place.key, before_revision=before)
+        if remembered is None and kv and content and self.may_record(place.application):
+            # Even a first push must not bring back a sealed value that was replaced, as by a rotation.
+            new = _sealed_in(content) - _sealed_in(kv.value)
+            for number, each in enumerate(versions if new else ()):
+                if new & _sealed_in(each.kv.value):
+                    return OtherChange(each.kv.value, versions[:number])
         last = versions[0].kv.mod_revision if versions else 0
         older = remembered is None and (record.since is None or last < record.since)
         by_author = older or not self.may_record(place.application)
@@ -179,6 +186,10 @@ class Memory:
             kv = next((each for each in earlier if heading_of(each.value, each.version)), kv)
         digests = digests_of(kv.value)
         return _Record() if digests is None else _Record(digests, kv.create_revision)
+
+
+def _sealed_in(content: bytes) -> set[str]:
+    return {each[0] for each in SEALED.finditer(content.decode(errors="replace"))}
 
 
 def _since_creation(versions: Iterable[KeyVersion]) -> Iterable[KeyVersion]:

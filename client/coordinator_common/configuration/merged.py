@@ -82,7 +82,12 @@ class Merged:
         hidden: set[str] = set()
         spelled = {canonical(name): entry.value for name, entry in self.winners.items()}
         for name, entry in self.winners.items():
-            value = entry.value if is_secret(name) else None
+            # In a list of names and values, as Kubernetes has them, the name is in another field.
+            labels = (spelled.get(canonical(f"{name[:-5]}{each}")) for each in ("name", "key"))
+            is_named = name.endswith(".value") and any(is_secret(str(each)) for each in labels)
+            if is_named:
+                hidden.add(canonical(name))
+            value = entry.value if is_named or is_secret(name) else None
             while isinstance(value, str) and (copy := _COPY.fullmatch(value)):
                 source = canonical(copy[1])
                 value = None if source in hidden else spelled.get(source)

@@ -14,6 +14,7 @@ from coordinator_common.configuration.rollouts import NEXT, read_next
 from coordinator_common.configuration.sources import Documents, Request
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.configuration.values import Leaf, budgeted
+from coordinator_common.masking import NOT_A_VALUE, has_mask
 
 NAMES_SHOWN = 5
 
@@ -49,7 +50,14 @@ def check_write(key: bytes, before: Entries, after: Entries, *, restores: bool =
     widens = key != own and key in before and _content(key, before) == content
     if not widens:
         _check_merge(place, before, {**after, own: content})
-    if restores or widens or not place.format:
+    if restores or widens:
+        return
+    if masks := _masks(place, content):
+        # What is stored already must not block other changes.
+        known = _masks(place, before.get(own, b""))
+        if names := sorted({name for name, _ in masks - known}):
+            raise InvalidDocument(f"{some(names)} {NOT_A_VALUE}")
+    if not place.format:
         return
     if _BLANK.fullmatch(text) and own in before and not _is_empty(place, before[own]):
         empty = "{}" if place.format == "json" else "only a comment"
@@ -174,6 +182,17 @@ def _properties(format: str, content: bytes | None) -> list[tuple[str, Leaf]]:
         return [each for part in read_properties(format, content or b"") for each in part.items()]
     except InvalidDocument:
         return []
+
+
+def _masks(place: Place, content: bytes) -> set[tuple[str, str]]:
+    """Returns the names and values of the properties that were copied from masked output."""
+    found: Sequence[tuple[str, Leaf]] = (
+        _properties(place.format, content)
+        if place.format
+        else [(place.name, content.decode(errors="replace"))]
+    )
+    texts = ((name, text) for name, text in found if isinstance(text, str) and not text.isascii())
+    return {each for each in texts if has_mask(*each)}
 
 
 def _check_numbers(content: bytes, earlier: Collection[bytes], before: Entries) -> None:

@@ -177,7 +177,9 @@ def _describe(merged: Merged, binder: Binder, path: Path, cause: str) -> str:
     if any(map(merged.has_opened, bound.entries)):
         cause = cause if _ABOUT_STRUCTURE.fullmatch(cause) else _SEALED_CAUSE
     elif not re.match("Object (missing required|contains unknown) field|Expected `", cause):
-        cause = _without_values(cause, bound.value)
+        # A validator may also quote other fields.
+        opened = map(merged.value_of, filter(merged.has_opened, binder.used))
+        cause = _without_values(cause, [bound.value, *opened])
     if len(bound.entries) == 1 and path and not (isinstance(bound.value, dict) and bound.value):
         unresolved = merged.unresolved_in(bound.entries[0])
         return f"{merged.locate(bound.entries[0])}: {unresolved or cause}"

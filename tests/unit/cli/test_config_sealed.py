@@ -3,6 +3,7 @@
 import base64
 import json
 import shutil
+import socket
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from coordctl import config_sealing
+from coordctl import config_run, config_sealing
 from coordctl.commands import root
 from coordctl.spring_ciphers import OldKeys
 from coordinator_client import InvalidArgument, InvalidConfig
@@ -22,6 +23,7 @@ from coordinator_common.configuration.rollouts import NextVersion
 from coordinator_common.configuration.schemas.checks import Unfit, check
 from coordinator_common.configuration.sealed import PREFIX, CannotOpen
 from coordinator_common.configuration.sources import Request, find_sources
+from coordinator_common.masking import MASK
 from tests.support.waiting import wait_until
 from tests.unit.cli.live import WAIT_S
 
@@ -304,3 +306,63 @@ def test_resealing_says_what_is_left(live):
     states = {each["name"]: each["state"].partition(":")[0] for each in found}
     assert states == {"mine": "resealed", "other": "left", "": "left"}
     assert live.values("/config/")[DEFAULT] != before[DEFAULT]
+
+
+def test_a_mask_is_not_sealed_and_sealing_promises_no_clear_text(live):
+    assert "mask" in store(live, "p", MASK, code=2).stderr
+    assert "--show-secrets" not in store(live, "p", SECRET).stderr
+
+
+def test_no_exception_carries_a_secret_into_the_cluster(live, monkeypatch, caplog):
+    class Settings(pydantic.BaseModel):
+        password: str
+        user: str
+
+        @pydantic.field_validator("user")
+        @classmethod
+        def known(cls, user, info):
+            if user != "ann":
+                raise ValueError(f"can't log in with {info.data['password']}")
+            return user
+
+    def fail(merged, *args, **options):
+        raise KeyError(merged.properties["password"])
+
+    document = f"password: '{sealed()}'\nuser: "
+    live.client.put(DEFAULT, document + "ann")
+    with live.client.config("shop", into=Settings, key_file="shop.key") as config:
+        change(live, config, DEFAULT, document + "bob")
+        assert "can't log in with …" in str(config.error)
+        monkeypatch.setattr(live_config, "bind", fail)
+        change(live, config, DEFAULT, document + "eve")
+        assert "KeyError" in str(config.error)
+        assert SECRET not in f"{config.error}{caplog.text}"
+
+
+def test_a_first_push_does_not_undo_a_rotation(live):
+    live.client.put(DEFAULT, f"password: '{sealed()}'\npool: 1\n")
+    live.run("config", "pull", "git")
+    live.run(*ROTATE)
+    for file in Path("git").rglob("*.yaml"):
+        file.write_text(file.read_text().replace("pool: 1", "pool: 2"))
+    assert "config pull" in live.run("config", "push", "git", code=2).stderr
+    live.run("config", "pull", "git")
+    live.run("config", "push", "git")
+
+
+def test_resealing_names_shared_values_with_the_old_key(live):
+    store(live, "password", SECRET)
+    live.client.put(SHARED, f"mail: '{sealed(key='new')}'")
+    assert SHARED not in live.run(*ROTATE, "--dry-run").stderr
+    live.client.put(SHARED, f"mail: '{sealed()}'")
+    assert SHARED in live.run(*ROTATE).stderr
+
+
+def test_a_program_starts_without_the_first_node_and_hears_of_an_unknown_profile(live, monkeypatch):
+    live.client.put(DEFAULT, "pool: 1")
+    monkeypatch.setattr(config_run, "execute", lambda command, variables: int(variables[b"N"]) - 1)
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))
+        endpoints = f"127.0.0.1:{dead.getsockname()[1]},{live.client.endpoint}"
+        words = "--endpoints", endpoints, "-p", "prdo", "--env", "N=pool", "--", "true"
+        assert "profile prdo" in live.run("config", "run", "shop", *words).stderr

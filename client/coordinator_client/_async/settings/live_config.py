@@ -8,6 +8,7 @@ the cluster for operators to see.
 import json
 import os
 import time
+import traceback
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -266,7 +267,10 @@ class LiveConfig[SettingsT](Opening):
                 await self._refresh(self._unread)
             except Exception as error:
                 # Keep the worker running after any exception, because a later version of the documents may be valid.
-                self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
+                # Its message may quote an opened value, so neither the log nor the cluster gets it.
+                frame = traceback.extract_tb(error.__traceback__)[-1]
+                cause = f"{type(error).__name__} in {frame.name}, line {frame.lineno}"
+                self._refuse(errors.InvalidConfig(f"the configuration can't be read: {cause}"))
             self._unread = None
 
     async def _next(self) -> Sequence[KeyValue]:

@@ -9,6 +9,7 @@ the cluster for operators to see.
 import json
 import os
 import time
+import traceback
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -270,8 +271,11 @@ class LiveConfig[SettingsT](Opening):
                 self._refresh(self._unread)
             except Exception as error:
                 # Keep the worker running after any exception, because a later version of the documents may be valid.
+                # Its message may quote an opened value, so neither the log nor the cluster gets it.
                 signals.pass_on()
-                self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
+                frame = traceback.extract_tb(error.__traceback__)[-1]
+                cause = f"{type(error).__name__} in {frame.name}, line {frame.lineno}"
+                self._refuse(errors.InvalidConfig(f"the configuration can't be read: {cause}"))
             self._unread = None
 
     def _next(self) -> Sequence[KeyValue]:

@@ -5,6 +5,7 @@
 
 import { showDialog } from "../lib/dialog.js";
 import { h, render } from "../lib/dom.js";
+import { MASK } from "../lib/masking.js";
 import { isPrivateKey, isSealed, readPublicKey, seal } from "../lib/sealing.js";
 import { inLine } from "../lib/text.js";
 import { formatOf } from "./names.js";
@@ -50,6 +51,7 @@ async function sealFields({ secret, pem }) {
   // A secret that is copied from a file or terminal often ends with a line break.
   const text = secret.value.replace(/\n$/, "");
   if (!text) throw new Error("Type or paste the secret.");
+  if (text.includes(MASK)) throw new Error("This has a mask. Type or paste the real secret.");
   if (isSealed(text)) throw new Error("This value is sealed already. Paste it into the document.");
   return seal(text, key);
 }

@@ -167,7 +167,7 @@ function secretStart(line, parents) {
     if (areSecret(own) && /[^\]}, ]/.test(rest)) return [start, name ? column : indentOf(line)];
   }
   for (const inner of line.slice(start).matchAll(all(rule.INNER_NAME))) {
-    if (areSecret(below(" in ", inner[1] ?? inner[2])))
+    if (areSecret(below(" in ", inner[1] ?? inner[2] ?? "")))
       return [start + inner.index + inner[0].length, column];
   }
   return [line.search(rule.PRIVATE_KEY), Infinity];

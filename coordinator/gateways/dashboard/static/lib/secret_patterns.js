@@ -41,7 +41,7 @@ export const YAML_NAME = /^("[^"]*"|'[^']*'|[^\s"'#{=:][^=:#]*)[ \t]{0,40}:(?:[ 
 // prettier-ignore
 export const OTHER_NAME = /^(?=\S*[=:._]|\S+[ \t]+(?:[=:]|\S+$))((?:[\w.[\]"'\/-]|\\.)+)(?:[ \t]*(?:=|:(?!\/\/))[ \t]*|[ \t]+(?=\S))/;
 // prettier-ignore
-export const INNER_NAME = /(?<![\w.-])([\w.-]+)(?:\\?["']?[ \t]{0,40}(?:=>?|:(?!\/\/|\d{2,5}\b))|>)[ \t]*|(?<![\w.-])(--[\w.-]+)[ \t]+/;
+export const INNER_NAME = /(?<![\w.-])([\w.-]+)(?:\\?["']?[ \t]{0,40}(?:=>?|:(?!\/\/|\d{2,5}\b))|>)[ \t]*|(?<![\w.-])(--[\w.-]+)[ \t]+|\{cipher\}[\w+\/=]{30,}/;
 // prettier-ignore
 export const OPENER = /^(?:"{3}|'{3}|["'{[])/;
 // prettier-ignore
