@@ -3,9 +3,10 @@
 from collections.abc import Iterator, Mapping
 
 from coordctl.access.rules import ROOT, Rules
-from coordctl.permissions import span_of
+from coordctl.permissions import as_purposes, span_of, spell_plain
 from coordinator_client import AuthStatus
 from coordinator_common import quota_keys
+from coordinator_common.purposes import LAYOUT
 
 COUNTS_MAX = {
     "roles": 10_000,
@@ -38,8 +39,31 @@ def faults(
     for limited, limits in then.quotas.items():
         if limited.user and limited.user not in then.users and limits != now.quotas.get(limited):
             yield f"quota of {limited.user}: this user is missing: add it under `users`"
+    yield from _moved_on_a_guess(now, then, settings)
     yield from _too_many(now, then)
     yield from _too_large(now, then, settings)
+
+
+def _moved_on_a_guess(now: Rules, then: Rules, settings: Mapping[str, str]) -> Iterator[str]:
+    """Finds grants that would move to the default prefix of Consul or ZooKeeper, although no node has confirmed it."""
+    for setting in sorted(LAYOUT.keys() - settings.keys()):
+        default = LAYOUT[setting].encode()
+        for name in sorted(now.roles.keys() & then.roles.keys()):
+            held, wanted = now.roles[name], then.roles[name]
+            gained = (
+                each.key[len(default) :] for each in wanted - held if each.key.startswith(default)
+            )
+            if not (ends := tuple(end for end in gained if end.strip(b"/"))):
+                continue
+            kept = set(map(span_of, wanted))
+            _, others = as_purposes(sorted(held, key=span_of), settings)
+            if lost := [
+                each for each in others if span_of(each) not in kept and each.key.endswith(ends)
+            ]:
+                yield (
+                    f"role {name}: this would move `{spell_plain(lost)[0]}` below {LAYOUT[setting]}, but no node "
+                    f"reports {setting}: start a node that serves that protocol, or first revoke the permission"
+                )
 
 
 def _too_many(now: Rules, then: Rules) -> Iterator[str]:

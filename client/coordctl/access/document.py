@@ -31,6 +31,7 @@ _LIMITS = {
     "users": {"sessions": "sessions", "watches": "watches", "writes-per-s": "writes_per_s"},
 }
 """The resource that each option of `quota set` limits."""
+_SIGN_ON_LISTS = re.compile(r"people\.(scopes|dashboards|groups\..+)|jobs\.[^.]+\.roles")
 _SEPARATOR = re.compile(r"[,\s]")
 
 
@@ -76,7 +77,7 @@ def parse(sections: Mapping[str, Any], layout: Layout) -> Rules:
                 limited = Limited(user=name) if kind == "users" else Limited(_key(name))
                 rules.quotas[limited] = checked(where, _limits, value, _LIMITS[kind]) or {}
     if "sign_on" in sections:
-        rules.sign_on = checked("sign_on", _mapping, sections["sign_on"])
+        rules.sign_on = checked("sign_on", _sign_on, sections["sign_on"])
     if faults:
         raise Refused(*faults)
     return rules
@@ -153,6 +154,27 @@ def _permission(access: Access, keys: Any) -> Permission:
     raise InvalidDocument(
         f"{access.value} takes {{prefix: P}}, {{key: K}}, {{key: K, range-end: E}} or {ALL_KEYS}, not {keys!r}"
     )
+
+
+def _sign_on(section: Any, path: str = "") -> dict[str, Any]:
+    """Lets lists be written as in the other sections, and explains common slips. The cluster checks the rest."""
+    found = dict(_mapping(section))
+    for name, value in found.items():
+        if isinstance(value, dict):
+            found[name] = _sign_on(value, f"{path}{name}.")
+            continue
+        try:
+            if _SIGN_ON_LISTS.fullmatch(path + name):
+                found[name] = _listed(value)
+            elif path + name == "people.client_secret":
+                raise InvalidDocument(
+                    "put the secret into an environment variable, and name that variable in client_secret_env"
+                )
+            elif path + name == "login_ttl_s" and not _text(value).isdecimal():
+                raise InvalidDocument("expected a number of seconds, such as 3600")
+        except InvalidDocument as error:
+            raise InvalidDocument(f"{path}{name}: {error}") from None
+    return found
 
 
 def _limits(value: Any, resources: Mapping[str, str]) -> dict[str, int]:

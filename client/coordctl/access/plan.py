@@ -84,13 +84,18 @@ def changes(client: Client, now: Rules, then: Rules, layout: Layout) -> list[Cha
     return found
 
 
+def _shown(name: str) -> str:
+    """Quotes a name that would look like another one, for example because it ends with a space."""
+    return name if name.isprintable() and name == name.strip() else repr(name)
+
+
 def _in_words(limits: dict[str, int]) -> str:
     return ", ".join(f"{name} {limit}" for name, limit in spell_limits(limits).items())
 
 
 def _of_roles(client: Client, now: Rules, then: Rules, layout: Layout) -> Iterator[Change]:
     for name in sorted(now.roles | then.roles):
-        subject, held = f"role {name}", now.roles.get(name, frozenset())
+        subject, held = f"role {_shown(name)}", now.roles.get(name, frozenset())
         if (wanted := then.roles.get(name)) is None:
             yield Change(Stage.DELETE, "delete", subject, "", [partial(client.delete_role, name)])
             continue
@@ -138,7 +143,7 @@ def _set(client: Client, role: str, permission: Permission) -> None:
 
 def _of_users(client: Client, now: Rules, then: Rules) -> Iterator[Change]:
     for name in sorted(now.users | then.users):
-        subject, held = f"user {name}", now.users.get(name, frozenset())
+        subject, held = f"user {_shown(name)}", now.users.get(name, frozenset())
         if (wanted := then.users.get(name)) is None:
             detail = "ends its logins, tokens, sessions and webhooks"
             yield Change(
@@ -153,7 +158,7 @@ def _of_users(client: Client, now: Rules, then: Rules) -> Iterator[Change]:
         ):
             if roles:
                 steps = [partial(call, name, role) for role in roles]
-                yield Change(stage, action, subject, ", ".join(roles), steps)
+                yield Change(stage, action, subject, ", ".join(map(_shown, roles)), steps)
 
 
 def make(planned: Sequence[Change]) -> None:

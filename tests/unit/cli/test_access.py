@@ -15,7 +15,7 @@ from coordinator.shares.quotas import QUOTAS_MAX
 from coordinator.state import accounts
 from coordinator_client import Access, Client, Permission, errors
 from coordinator_common.prefixes import prefix_end
-from coordinator_common.purposes import APP, PURPOSES, RUN
+from coordinator_common.purposes import APP, LAYOUT, PURPOSES, RUN
 from tests.support.oidc_provider import Provider
 from tests.support.ports import NOWHERE
 from tests.unit.cli.live import running
@@ -128,6 +128,9 @@ FAULTS = {
     "roles: {r: {read: /shop/}}": "{prefix: P}",
     "roles: {r: {read: {prefix: ''}}}": "or all",
     f"roles: {{r: {{read: {{key: {'k' * 9000}}}}}}}": "the limit is 8192",
+    "sign_on: {people: {client_secret: x}}": "name that variable in client_secret_env",
+    "sign_on: {people: {groups: {team: 'a, b'}}}": "people.groups.team: 'a, b' may be several",
+    "sign_on: {login_ttl_s: 8h}": "login_ttl_s: expected a number of seconds",
     "quotas: {users: {u: {watches: 1}}}": "this user is missing",
     "quotas: {prefixes: {/a/: {}}}": "at least one of keys, size",
     "quotas: {prefixes: {/a/: {size: 1.5GB}}}": "not a whole number",
@@ -219,6 +222,39 @@ def test_a_right_that_stays_is_never_missing(live, monkeypatch):
 
 
 @full
+@pytest.mark.parametrize("setting", [{"consul_prefix": "/kv/"}, {"zookeeper_prefix": "/z"}])
+def test_grants_move_only_to_a_prefix_that_a_node_reports(live, monkeypatch, setting):
+    def report(settings):
+        for node in live.stage.stage.bus.nodes:
+            monkeypatch.setattr(node.measures, "settings", settings)
+
+    text = "roles: {a: {app: shop}, b: {consul-keys: x, znodes: x}}"
+    report(setting)
+    apply(live, text)
+    before = export(live)
+    report({})
+    for each in text, text.replace("app", "run"):
+        said = apply(live, each, code=2).stderr
+        assert "role a: " in said and "role b: " in said and f"reports {[*setting][0]}" in said
+    assert apply(live, export(live)).stdout == "nothing to change\n"
+    # Ordinary changes need no node that serves Consul or ZooKeeper.
+    for purposes in "locks: c, register: c, topics: c", "consul-keys: c, znodes: c", "run: d":
+        apply(live, f"roles: {{c: {{{purposes}}}}}")
+    live.client.delete_role("c")
+    report(setting)
+    assert export(live) == before
+    report(LAYOUT)
+    apply(live, text)
+    assert set(live.client.get_role("a").permissions) == set(needed_for(APP, "shop"))
+
+
+@full
+def test_invisible_characters_in_names_are_shown(live):
+    said = apply(live, "roles: {'a ': {}}\nusers: {ann\xa0: ['a ']}").stdout
+    assert said == "add role 'a '\nadd user 'ann\\xa0'\ngrant to user 'ann\\xa0': 'a '\n"
+
+
+@full
 def test_a_failure_names_what_is_left_and_another_run_finishes(live, monkeypatch):
     def fail(*given):
         raise errors.Unavailable("no leader")
@@ -270,6 +306,8 @@ def test_sign_on_is_checked_compared_and_exported_without_its_secret(live, monke
     said = apply(live, SIGN_ON.replace("'", "")).output
     assert 'people.groups.007 ["a"]' in said and "hunter2" not in said
     assert export(live) == SIGN_ON
+    without_brackets = SIGN_ON.replace("[", "").replace("]", "")
+    assert apply(live, without_brackets).stdout == "nothing to change\n"
     monkeypatch.setenv("CLIENT_SECRET", "another")
     assert apply(live, SIGN_ON).stdout == "set sign_on: a new client secret\n"
     monkeypatch.setenv("CLIENT_SECRET", "another\r\n")
