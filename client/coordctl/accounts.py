@@ -41,6 +41,7 @@ from coordinator_client._transport.credentials import (
 from coordinator_common.held_purposes import require_plain_revocation
 from coordinator_common.purposes import DISCOVER
 from coordinator_common.services.service_rules import DNS_USER, portable_service
+from coordinator_common.sign_on import is_signed_on
 
 ACCESS = click.Choice([access.value for access in Access])
 
@@ -302,6 +303,8 @@ def get_user(name: str) -> None:
         found = client.get_user(name)
     roles = ", ".join(found.roles) or "none"
     kind = "" if found.has_password else "  (no password, only a certificate)"
+    if is_signed_on(name):
+        kind = "  (single sign-on)"
     report(
         f"{name}  roles: {roles}{kind}",
         user=name,

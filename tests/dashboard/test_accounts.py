@@ -1,11 +1,15 @@
 """Root can edit users, roles and tokens in the dashboard; other users see no controls for that."""
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from coordctl.permissions import spell
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
 from tests.dashboard.logins import nodes, open_as, root
+from tests.support.oidc_provider import Provider
 
 __all__ = ["nodes", "root"]
 
@@ -34,6 +38,12 @@ def test_a_role_gets_and_loses_rights_by_purpose(page, root):
     check_view(page, "grant")
     dialog.get_by_role("textbox", name="Name").fill("billing")
     send(dialog, "Grant")
+    press(page, "Grant rights")
+    dialog.get_by_label("Purpose").select_option(label="--run APP")
+    dialog.get_by_role("textbox", name="App").fill("mailer")
+    send(dialog, "Grant")
+    press(page, "Revoke run mailer")
+    send(dialog, "Revoke")
     press(page, "Grant rights")
     dialog.get_by_label("Purpose").select_option("discover-all")
     send(dialog, "Grant")
@@ -133,6 +143,29 @@ def test_the_life_of_a_user_and_its_token(page, root, nodes):
     rows(page, "Roles of the user").wait_for()
     buttons = page.locator("[data-changes]").all_inner_texts()
     assert buttons == ["Change password", "Give a role", "Create a token"]
+
+
+def test_a_user_of_sign_on_can_only_be_deleted(page, root):
+    async def log_in_job():
+        async with Provider() as provider:
+            job = {"audience": "ci", "claims": {"sub": "1"}, "roles": ["shop"]}
+            root.set_sign_on({"jobs": {"deploy": job | {"issuer": provider.issuer}}})
+            return await asyncio.to_thread(root.issue_job_token, provider.jwt(aud="ci"))
+
+    with ThreadPoolExecutor() as pool:  # Playwright occupies this thread's event loop.
+        login = pool.submit(asyncio.run, log_in_job()).result()
+    open_as(page, "root", "access")
+    row = rows(page, "Users").filter(has_text="single sign-on")
+    row.get_by_role("link", name=login.user).click()
+    rows(page, "Roles of the user").get_by_text("shop").wait_for()
+    assert page.locator("main button").all_inner_texts() == ["Delete"]
+    check_view(page, "user-signed-on")
+    press(page, "Delete")
+    dialog, bearer = page.get_by_role("dialog"), {"Authorization": f"Bearer {login.token}"}
+    dialog.get_by_text("can sign on again").wait_for()
+    send(dialog, "Delete")
+    rows(page, "Users").first.wait_for()
+    assert page.request.get("/api/v1/me", headers=bearer).status == 401
 
 
 def test_a_user_without_the_role_root_gets_no_controls(page, root):

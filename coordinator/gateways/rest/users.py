@@ -31,6 +31,7 @@ from coordinator.http_framework.selection import (
 from coordinator.http_framework.values import UserName
 from coordinator.state import model
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.sign_on import is_signed_on
 
 BATCH = 1_000
 """The number of users or roles that are read from the state at a time."""
@@ -82,6 +83,12 @@ class User(Struct, kw_only=True):
     name: UserName
     roles: Annotated[list[str], Meta(description="The names of the user's roles.")]
     has_password: Annotated[bool, Meta(description="Whether the user can log in with a password.")]
+    signed_on: Annotated[
+        bool,
+        Meta(
+            description="Whether single sign-on manages the user, so that it can only be deleted."
+        ),
+    ]
     tokens: Annotated[
         list[TokenSummary],
         Meta(
@@ -148,6 +155,7 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
             name=user.name,
             roles=list(user.roles),
             has_password=bool(user.password_hash),
+            signed_on=is_signed_on(user.name),
             tokens=list(map(_token, tokens)),
             etag=etag_of_account(user) if query.name else UNSET,
         )

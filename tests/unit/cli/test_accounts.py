@@ -99,6 +99,7 @@ def test_users(coordctl: Coordctl) -> None:
     assert coordctl.run("user", "list").stdout == "ann\nevil\\x1b[31m\n"
     assert coordctl.json("user", "list") == {"users": ["ann", "evil\x1b[31m"]}
     assert "roles: shop  (no password" in coordctl.run("user", "get", "ann").stdout
+    assert "(single sign-on)" in coordctl.run("user", "get", "sso~ann~0123456789ab").stdout
     assert coordctl.json("user", "get", "ann") == {
         "user": "ann",
         "roles": ["shop"],

@@ -29,7 +29,15 @@ async def test_users_and_roles(team: Users, monkeypatch) -> None:
     last = await team.get("root", f"/users?search=O&limit=1&next={page['next']}")
     assert [each["name"] for each in page["users"]] == ["bob"]
     assert last == {
-        "users": [{"name": "root", "roles": ["root"], "has_password": True, "tokens": []}]
+        "users": [
+            {
+                "name": "root",
+                "roles": ["root"],
+                "has_password": True,
+                "signed_on": False,
+                "tokens": [],
+            }
+        ]
     }
     assert [each["name"] for each in (await team.get("bob", "/users"))["users"]] == ["bob"]
     await team.grant("bob", b"/c\xff", None, Access.READ)

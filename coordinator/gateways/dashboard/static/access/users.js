@@ -29,6 +29,8 @@ const pageOf = (user) => linkWith("access", "user", user);
 const roleLink = (role) => h("a", { href: linkWith("access/roles", "role", role) }, inLine(role));
 const patch = (user, fields) => change("PATCH", "/users", fields, named(user));
 const isOwn = (user) => account.value?.enabled && user === account.value.user;
+const passwordOf = (user) =>
+  user.signed_on ? "single sign-on" : user.has_password ? "set" : "none";
 
 async function addUser() {
   const name = await fillIn(
@@ -80,7 +82,10 @@ const deleteUser = (user) =>
     title: `Delete the user ${user}`,
     text: [
       isOwn(user) && "This is you. ",
-      "Its logins and API tokens end at once, and its programs lose their access. Its keys stay.",
+      found.signed_on
+        ? "Its logins end at once, but it can sign on again while the access file gives it a role."
+        : "Its logins and API tokens end at once, and its programs lose their access.",
+      " Its keys stay.",
       await webhooksOf(user).catch(() => " Any webhooks that it owns stop."),
     ],
     details: showHoldings(found),
@@ -190,29 +195,37 @@ const linksOf = (name, kind = "") => [
 ];
 
 function userPage(user, reload) {
-  const { name, roles, tokens } = user;
+  const { name, roles, tokens, signed_on: signedOn } = user;
   const removal = (text, label, work) =>
     rootButton(text, () => work().then(reload), { class: "small danger", "aria-label": label });
   return [
     heading(
       inLine(name),
       linksOf(name, "button"),
-      rootButton(user.has_password ? "Change password" : "Give a password", () =>
-        changePassword(name).then(reload),
-      ),
+      !signedOn &&
+        rootButton(user.has_password ? "Change password" : "Give a password", () =>
+          changePassword(name).then(reload),
+        ),
       !isProtected(name) && rootButton("Delete", () => deleteUser(name), { class: "danger" }),
     ),
     !user.has_password &&
-      h("p", { class: "quiet" }, "It has no password, and uses API tokens or a certificate."),
+      h(
+        "p",
+        { class: "quiet" },
+        signedOn
+          ? "It uses single sign-on, and gets its roles from the section sign_on of the access file."
+          : "It has no password, and uses API tokens or a certificate.",
+      ),
     section(
       "Roles",
-      rootButton("Give a role", () => giveRole(user).then(reload)),
+      !signedOn && rootButton("Give a role", () => giveRole(user).then(reload)),
       roles.length
         ? table("Roles of the user", roles, (role) => role, [
             { title: "Role", cell: roleLink },
             {
               title: "Actions",
               cell: (role) =>
+                !signedOn &&
                 !(isProtected(name) && role === "root") &&
                 removal("Take away", `Take away ${role}`, () => takeRole(name, role)),
               kind: "buttons",
@@ -221,6 +234,7 @@ function userPage(user, reload) {
         : h("p", { class: "quiet" }, "None, so it may do nothing."),
     ),
     isRoot() &&
+      !signedOn &&
       section(
         "API tokens",
         rootButton("Create a token", () => createToken(name).then(reload)),
@@ -251,7 +265,7 @@ export const USERS = {
       ? table("Users", users, ({ name }) => name, [
           { title: "User", cell: ({ name }) => h("a", { href: pageOf(name) }, inLine(name)) },
           { title: "Roles", cell: ({ roles }) => (roles.length ? lines(roles, roleLink) : "none") },
-          { title: "Password", cell: (user) => (user.has_password ? "set" : "none") },
+          { title: "Password", cell: passwordOf },
           {
             title: "API tokens",
             cell: ({ tokens }) => lines(tokens, (token) => clipped(token.description || token.id)),
