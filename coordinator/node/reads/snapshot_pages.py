@@ -18,7 +18,7 @@ PAGE_OVERHEAD_BYTES = 512
 class Page:
     """A page of consecutive keys of a snapshot."""
 
-    __slots__ = ("encoded", "kvs", "more", "size_bytes", "withheld")
+    __slots__ = ("encoded", "kvs", "more", "public", "size_bytes", "withheld")
 
     def __init__(self, kvs: tuple[KeyValue, ...], more: bool, size_bytes: int) -> None:
         self.kvs = kvs
@@ -26,8 +26,10 @@ class Page:
         self.size_bytes = size_bytes
         self.encoded: bytes | None = None
         """The page as the API has encoded it, cached for other watches; None until it is first encoded."""
-        self.withheld: Page | None = None
-        """The last copy of this page that lacked secrets, cached for other watches."""
+        self.public: dict[int, KeyValue] | None = None
+        """The keys that have secrets, without these, by their places; None until a user needs them."""
+        self.withheld: tuple[tuple[int, ...], Page] | None = None
+        """The last copy of this page that lacked secrets, with the places that lack them, cached for other watches."""
 
 
 class SnapshotPages:

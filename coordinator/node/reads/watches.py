@@ -21,7 +21,7 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
-from operator import attrgetter, is_
+from operator import attrgetter
 
 from coordinator.errors import RequestError
 from coordinator.metrics.measures import Measures
@@ -581,20 +581,13 @@ class WatchStream:
         if (public := matched.public) is None:
             found = enumerate(map(withholding.event_without_secrets, events))
             public = matched.public = {place: event for place, event in found if event is not None}
-        places = tuple(
-            place
-            for place, event in public.items()
-            if not withholding.may_see_secrets(accounts, self.user, event.key)
-        )
-        if not places:
+        if not (places := withholding.hidden_places(accounts, self.user, public)):
             return matched
         copies = matched.withheld = matched.withheld or {}
         if places not in copies:
-            shown = list(events)
-            for place in places:
-                shown[place] = public[place]
+            shown = withholding.replaced(events, public, places)
             copies[places] = MatchedBatch(
-                matched.revision, tuple(shown), matched.stamp, matched.znode_steps
+                matched.revision, shown, matched.stamp, matched.znode_steps
             )
         return copies[places]
 
@@ -603,12 +596,14 @@ class WatchStream:
         accounts = self._hub.state.accounts
         if accounts.rights(self.user).root:
             return page
-        kvs = tuple([withholding.shown(accounts, self.user, kv) for kv in page.kvs])
-        if all(map(is_, kvs, page.kvs, strict=True)):
+        if page.public is None:
+            page.public = withholding.public_versions(page.kvs)
+        if not (places := withholding.hidden_places(accounts, self.user, page.public)):
             return page
-        if page.withheld is None or page.withheld.kvs != kvs:
-            page.withheld = Page(kvs, page.more, page.size_bytes)
-        return page.withheld
+        if page.withheld is None or page.withheld[0] != places:
+            kvs = withholding.replaced(page.kvs, page.public, places)
+            page.withheld = places, Page(kvs, page.more, page.size_bytes)
+        return page.withheld[1]
 
     def _next(self, watcher: Watcher) -> Delivery:
         if watcher.revoked:

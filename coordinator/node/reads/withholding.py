@@ -5,7 +5,7 @@ The keys store these secrets in plain text, and they are taken out whenever a us
 """
 
 import asyncio
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from msgspec.structs import replace
@@ -49,6 +49,30 @@ def may_see_secrets(accounts: Accounts, user: str, low: bytes, high: bytes | Non
     account = accounts.user(user)
     saves = account is not None and BACKUP_ROLE in account.roles
     return saves and rights.missing(Range(EVERY_KEY)) is None
+
+
+def hidden_places(
+    accounts: Accounts, user: str, public: Mapping[int, KeyValue | Event]
+) -> tuple[int, ...]:
+    """Returns the places of the versions or events whose secrets a user may not see. Mostly, that is all or none."""
+    if len(public) > 1:
+        keys = [each.key for each in public.values()]
+        low, high = min(keys), max(keys) + b"\0"
+        if may_see_secrets(accounts, user, low, high):
+            return ()
+        if not accounts.rights(user).within(Access.WRITE, Selector(low, high)):
+            return tuple(public)
+    return tuple(at for at, each in public.items() if not may_see_secrets(accounts, user, each.key))
+
+
+def replaced[ItemT](
+    items: Sequence[ItemT], public: Mapping[int, ItemT], places: Iterable[int]
+) -> tuple[ItemT, ...]:
+    """Returns the items, with those of `public` in these places."""
+    found = list(items)
+    for place in places:
+        found[place] = public[place]
+    return tuple(found)
 
 
 def missing_to_compare(accounts: Accounts, user: str, op: Op) -> Need | None:
@@ -101,6 +125,11 @@ def without_secrets(kv: KeyValue | None) -> KeyValue | None:
     return (_remembered if len(kv.value) <= CACHED_SIZE_BYTES_MAX else _without_secrets)(kv)
 
 
+def public_versions(kvs: Iterable[KeyValue]) -> dict[int, KeyValue]:
+    """Returns the versions that have secrets, without these, by their places."""
+    return {place: kv for place, kv in enumerate(map(without_secrets, kvs)) if kv is not None}
+
+
 def event_without_secrets(event: Event) -> Event | None:
     """Like `without_secrets`, for both versions in an event."""
     kv, prev = without_secrets(event.kv), without_secrets(event.prev)
@@ -119,8 +148,9 @@ def shown_result[ResultT: Result](accounts: Accounts, user: str, result: ResultT
 
     The previous versions that a put or a delete returns stay whole, because the user has written those keys.
     """
-    if isinstance(result, RangeResult) and result.kvs:
-        return replace(result, kvs=tuple([shown(accounts, user, kv) for kv in result.kvs]))
+    if isinstance(result, RangeResult) and (public := public_versions(result.kvs)):
+        places = hidden_places(accounts, user, public)
+        return replace(result, kvs=replaced(result.kvs, public, places))
     if isinstance(result, TxnResult):
         responses = tuple([shown_result(accounts, user, each) for each in result.responses])
         return replace(result, responses=responses)

@@ -1,6 +1,7 @@
 """Readers get the definitions of checks and webhooks without their secrets, and can't find these out by guessing."""
 
 import json
+from unittest.mock import Mock
 
 import pytest
 
@@ -8,6 +9,8 @@ from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import PASSING, parse_instance
 from coordinator.checks.http_probe import _without_echo
 from coordinator.errors import RequestError
+from coordinator.node.reads import withholding
+from coordinator.node.reads.watches import Filter
 from coordinator.state.commands import (
     Compare,
     GrantPermission,
@@ -112,6 +115,32 @@ async def test_a_reader_gets_the_secrets_with_the_right_to_write(gated):
     assert await reads() == {False}
     await gated.change(GrantPermission("ann", Permission(KEY, None, Access.READ_WRITE)))
     assert await reads() == {True}
+
+
+async def test_a_further_watcher_of_many_instances_costs_nothing_per_key(gated, monkeypatch):
+    web, keys = with_prefix(b"/services/web/"), [b"%s%d" % (KEY, number) for number in range(20)]
+    for key in keys:
+        await gated.put(key, SECRET)
+
+    def revealed():
+        stream = UserNode(gated.node, "ann").open_watch_stream()
+        stream.create(1, Filter(web), 0, snapshot=True)
+        kvs = stream.take()[1].kvs
+        stream.close()
+        assert [kv.key for kv in kvs] == sorted(keys)
+        return [kv.key for kv in kvs if b"planted" in kv.value]
+
+    # A watch that stays open lets the later ones share its pages.
+    UserNode(gated.node, "ann").open_watch_stream().create(1, Filter(web), 0, snapshot=True)
+    assert revealed() == []
+    for name in "without_secrets", "may_see_secrets":
+        monkeypatch.setattr(withholding, name, Mock(wraps=getattr(withholding, name)))
+    assert revealed() == []
+    assert withholding.without_secrets.call_count + withholding.may_see_secrets.call_count < 3
+    await gated.change(GrantPermission("ann", Permission(keys[5], None, Access.WRITE)))
+    assert revealed() == [keys[5]]
+    await gated.change(GrantPermission("ann", Permission(KEY, KEY + b"z", Access.WRITE)))
+    assert revealed() == sorted(keys)
 
 
 async def test_a_reader_cannot_compare_or_sort_values_with_secrets(gated):
