@@ -314,7 +314,7 @@ class Node(Protocol):
         ...
 
     def vitals(self) -> Vitals:
-        """Returns this member's vitals: the facts about its own health that it reports to `examine`."""
+        """Returns this member's vitals: the facts about its health. Only `examine` adds its clients' certificates."""
         ...
 
     async def examine(self, timeout_s: float) -> Examination:

@@ -36,7 +36,6 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         disk_free_bytes=node.disk_free_bytes,
         disk_free_bytes_min=node.limits.disk_free_bytes_min,
         certificates=tuple(measures.certificates()),
-        client_certificates=to_report(measures.client_certificates()),
         backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
         postponements=tuple(measures.postponements()),
         large_ranges=tuple(measures.large_ranges()),
@@ -51,6 +50,12 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         memory_limit_bytes=measures.memory_limit_bytes(),
         tight_limits=tuple(measures.tight_limits()),
     )
+
+
+def reported_vitals(node: Node, measures: Measures) -> Vitals:
+    """Returns the vitals with the certificates of clients, which take too long to list for every status request."""
+    certificates = to_report(measures.client_certificates())
+    return msgspec.structs.replace(node.vitals(), client_certificates=certificates)
 
 
 async def examine(

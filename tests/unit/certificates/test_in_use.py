@@ -1,5 +1,7 @@
 """Which certificates of clients count as in use and ending, on a clock that the tests set."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from coordinator.access.examination import without_details
@@ -8,6 +10,7 @@ from coordinator.certificates.in_use import CertificatesInUse
 from coordinator_common.diagnosis.client_certificates import ending, to_report
 from coordinator_common.diagnosis.facts import Examination, ExaminedMember, Vitals
 from coordinator_common.diagnosis.rules import diagnose
+from tests.support.bus import Bus
 
 HOUR, DAY = 3600, 86_400
 OLD, NEW = (-360 * DAY, 5 * DAY), (-DAY, 365 * DAY)
@@ -114,3 +117,15 @@ def test_memory_and_reports_are_bounded(nodes, monkeypatch):
     assert len(ending(nodes.nodes[0].all())) == 301
     problem = nodes.findings()["warning"]
     assert "soon: 'service'" in problem and "at least 180 more users" in problem
+
+
+async def test_only_an_examination_goes_through_the_certificates(nodes):
+    """Anybody may ask for a member's status, which has its vitals, and there may be many certificates."""
+    nodes.connect(OLD)
+    async with Bus("a") as bus:
+        node = bus.nodes[0]
+        node.measures.client_certificates = listing = Mock(wraps=nodes.nodes[0].all)
+        node.vitals()
+        assert not listing.called
+        (member,) = (await node.examine(5)).members
+        assert [each.user for each in member.vitals.client_certificates] == ["shop"]
