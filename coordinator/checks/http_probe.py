@@ -23,7 +23,11 @@ from coordinator.checks.dialer import Dialer, certified_name
 from coordinator.checks.response_head import HEAD_BYTES_MAX, TolerantHandler
 from coordinator.net.outbound.resolver import Address, Unreachable
 from coordinator.net.outbound.tls import client_context
-from coordinator_common.services.check_definitions import LOOPBACK_HOSTS, HttpTarget
+from coordinator_common.services.check_definitions import (
+    LOOPBACK_HOSTS,
+    REQUEST_PART_SIZE_MAX,
+    HttpTarget,
+)
 from coordinator_common.services.service_rules import ADDRESS_PATTERN
 from coordinator_common.withheld_secrets import MARK, PUBLIC_HEADERS
 
@@ -156,9 +160,13 @@ async def _drain(response: aiohttp.ClientResponse, ends_at: float, kept_bytes: i
 def _without_echo(target: HttpTarget, answer: str) -> str:
     """Returns a server's answer without the secrets of the request that it repeats, as error pages do."""
     headers = (text for name, text in target.headers if name.lower() not in PUBLIC_HEADERS)
-    sent = " ".join((target.path.partition("?")[2], target.body, *headers))
+    query = target.path.partition("?")[2]
+    sent = " ".join((query, target.body, *headers))
     for word in sorted(set(_SECRET_WORD.findall(sent)), key=len, reverse=True):
         answer = answer.replace(word, MARK)
+    # A short value could be any word, so it is only recognised after its name.
+    for name, _, value in (pair.partition("=") for pair in query.split("&")):
+        answer = answer.replace(f"{name}={value}", f"{name}={MARK}") if value else answer
     return answer
 
 
@@ -244,10 +252,12 @@ class HttpProbe:
                 failure = await self._evaluate(target, response)
         except _BROKEN_BODY:
             return f"status {response.status}, but the body is incomplete"
-        start = await _drain(response, ends_at, self._quoted_bytes_max)
+        # Read beyond the quote, to recognise a secret that its end would cut.
+        quoted = self._quoted_bytes_max
+        start = await _drain(response, ends_at, quoted and quoted + REQUEST_PART_SIZE_MAX)
         if failure is None or not start:
             return failure
-        note = f"{failure}: {_without_echo(target, start.decode(errors='replace'))}"
+        note = f"{failure}: {_without_echo(target, start.decode(errors='replace'))[:quoted]}"
         return Warned(note) if isinstance(failure, Warned) else note
 
     async def _evaluate(self, target: HttpTarget, response: aiohttp.ClientResponse) -> str | None:

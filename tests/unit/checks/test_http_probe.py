@@ -98,6 +98,15 @@ async def test_a_failing_reply_is_only_quoted_on_request() -> None:
     assert (await ask(answer(body=b"good"), quotes=True))[0] is None
 
 
+async def test_a_quoted_reply_repeats_no_secret_however_short_or_long() -> None:
+    note, _ = await ask(answer(404, b"Cannot GET /up?pw=a1"), quotes=True, url="/up?pw=a1")
+    assert note == "status 404, not 200-299: Cannot GET /up?pw=SECRET-WITHHELD"
+    token = "t0ken" * 200
+    refusal = answer(401, f"{token} has expired".encode())
+    note, _ = await ask(refusal, quotes=True, headers={"Authorization": f"Bearer {token}"})
+    assert note == "status 401, not 200-299: SECRET-WITHHELD has expired"
+
+
 @pytest.mark.parametrize(
     ("status", "expected", "wrong"),
     [
