@@ -4,6 +4,7 @@
 |---|---|
 | a webhook's definition | the signing secret, and all of the URL but the host |
 | the definition of an instance or a machine | each check's headers and body, and the login and query of its URL |
+| that of a Eureka client | also the login of each URL that it publishes, and the query if the cluster probes it |
 | the result of a check | the login and query of each URL in its output |
 
 A value keeps its format, with `MARK` in place of each secret, so that clients of every release can parse it.
@@ -34,6 +35,7 @@ INCOMPLETE = (
 """Why a value for which `lacks_secrets` holds is no copy of its key."""
 
 _MARK = MARK.encode()
+_AT, _BACKSLASH = b"@\\"
 _DEFINITIONS = rules.DEFINITIONS.encode()
 _OF_INSTANCE = re.compile(rb"%s[^/]+/(%s|%s)/" % (SERVICES, _DEFINITIONS, rules.CHECKS.encode()))
 _SECRET_FIELDS = frozenset({"args", "body", "header", "headers", "scriptargs", "token"})
@@ -46,7 +48,10 @@ def may_have_secrets(key: bytes, value: bytes) -> bool:
     """Returns whether a value is worth parsing for secrets. It is a quick test, which errs towards True."""
     if (found := _OF_INSTANCE.match(key)) is None:
         return bool(value) and key.startswith(WEBHOOKS)
-    return (b"checks" if found[1] == _DEFINITIONS else b"://") in value or b"\\" in value
+    # Ranges call this for each key, and `in` is several times slower with bytes than with a number.
+    if found[1] != _DEFINITIONS:
+        return value.find(b"://") >= 0 or _BACKSLASH in value
+    return value.find(b"checks") >= 0 or _BACKSLASH in value or (_AT in value and b"Url" in value)
 
 
 def lacks_secrets(key: bytes, value: bytes) -> bool:
@@ -79,6 +84,11 @@ def definition_without_secrets(fields: dict[str, Any]) -> dict[str, Any]:
     # Consul's API also stores the definitions of the checks that other programs run.
     if isinstance(own := fields.get("own"), dict) and own.get("checks"):
         shown = shown | {"own": own | {"checks": _checks(own["checks"])}}
+    if isinstance(own, dict) and isinstance(texts := own.get("texts"), dict):
+        hide = _url if fields.get("checks") else _without_login
+        urls = {n: hide(t) for n, t in texts.items() if n.endswith("Url") and isinstance(t, str)}
+        if texts | urls != texts:
+            shown = shown | {"own": shown["own"] | {"texts": texts | urls}}
     return shown
 
 
@@ -89,7 +99,11 @@ def text_without_secrets(text: str) -> str:
 
 def _url(url: str) -> str:
     start, mark, query = url.partition("?")
-    return (_LOGIN.sub(f"{MARK}@", start, 1) if "@" in start else start) + mark + (query and MARK)
+    return _without_login(start) + mark + (query and MARK)
+
+
+def _without_login(url: str) -> str:
+    return _LOGIN.sub(f"{MARK}@", url, 1) if "@" in url else url
 
 
 def _checks(checks: object) -> object:

@@ -224,7 +224,7 @@ def _merged(node: Node, before: Instance | None, report: Report) -> Report:
     """Merges a registration with the existing instance, if any, and returns the registration to store."""
     if before is None:
         return report._replace(standing=after_registration(None, report.standing))
-    standing, details = standing_of(before.state), own_details(before)
+    standing, details = standing_of(before.state), own_details(before.whole)
     if details is not None:
         if report.dated and details.dirty_ms > report.details.dirty_ms:
             # The stored registration is newer than this delayed request, so keep the stored fields.
@@ -404,7 +404,7 @@ async def add_metadata(
         instance = stored.instance(found)
         if instance is None:
             raise stored.missing()
-        if (details := own_details(instance)) is None:
+        if (details := own_details(instance.whole)) is None:
             message = (
                 "the instance was registered through another interface; change its metadata there"
             )

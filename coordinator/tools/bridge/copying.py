@@ -34,6 +34,7 @@ from coordinator.tools.bridge.registry import (
 from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.marks import BRIDGED
 from coordinator_common.services.service_rules import portable_id
+from coordinator_common.withheld_secrets import MARK
 
 READ_INTERVAL_S = 1.0
 WRITE_INTERVAL_S = 0.1
@@ -380,7 +381,8 @@ def _agrees(listed: Instance, wanted: Instance) -> bool:
 
 def _cut_to(wanted: Mapping[str, Any], listed: Mapping[str, Any]) -> dict[str, Any]:
     """Returns `listed` with only the names that `wanted` has, at every depth. Consul adds to `TaggedAddresses`."""
-    found = {name: listed.get(name) for name in wanted}
+    # Coordinator lists a URL without its password, so that can't be compared.
+    found = {n: wanted[n] if MARK in str(listed.get(n)) else listed.get(n) for n in wanted}
     return {
         name: _cut_to(wanted[name], value)
         if isinstance(value, Mapping) and isinstance(wanted[name], Mapping)

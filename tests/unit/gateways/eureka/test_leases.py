@@ -8,6 +8,7 @@ import pytest
 from coordinator.catalog.writing.guard import Guard
 from coordinator.gateways.eureka import gateway
 from coordinator.gateways.eureka.reports import read_report
+from coordinator.node.reads.withholding import without_secrets
 from coordinator.node.sessions.policy import Silence
 from coordinator.state.commands import (
     AddUser,
@@ -17,6 +18,7 @@ from coordinator.state.commands import (
     SessionExpire,
 )
 from coordinator.state.model import SYSTEM, Access, Cause, Permission
+from coordinator_common.withheld_secrets import MARK
 from tests.eureka.api import registration
 from tests.unit.access.conftest import ACCOUNTS
 from tests.unit.gateways.eureka.conftest import Eureka, serving
@@ -164,6 +166,26 @@ async def test_probes_are_declared_as_checks(bus) -> None:
         a, b = eureka.hosted.catalog.service("web")
         assert a.check_definitions["eureka"]["url"] == url
         assert not b.check_definitions
+
+
+@pytest.mark.parametrize(
+    ("probes", "sent", "shown"),
+    [
+        (False, "http://ann:planted@{}/livez?full", f"http://{MARK}@{{}}/livez?full"),
+        (True, "http://{}/livez?key=planted", f"http://{{}}/livez?{MARK}"),
+    ],
+)
+async def test_the_password_in_a_url_is_stored_but_not_listed(bus, probes, sent, shown) -> None:
+    async with serving(bus, eureka_probes=probes) as eureka:
+        url = sent.format(address := f"127.0.0.1:{eureka.hosted.port}")
+        await eureka.register("WEB", "a", healthCheckUrl=url, lastDirtyTimestamp=5)
+        # These two write the stored fields again.
+        await eureka.register("WEB", "a", healthCheckUrl=url, lastDirtyTimestamp=4)
+        assert await eureka.status_of("PUT", "apps/WEB/a/metadata?k=v") == 200
+        stored = eureka.node.state.get(b"/services/web/instances/a")
+        assert url.encode() in stored.value
+        assert b"planted" not in (without_secrets(stored) or stored).value
+        assert await eureka.listed("healthCheckUrl") == {"a": shown.format(address)}
 
 
 @pytest.mark.ci

@@ -10,6 +10,7 @@ from coordinator.tools.bridge.cleaner import CACHE_S, clean
 from coordinator.tools.bridge.copying import HOLD_S, MASS_MIN, bridge
 from coordinator.tools.bridge.registry import OURS, Instance, Refused, Registry, Unavailable
 from coordinator.tools.marks import BRIDGED
+from coordinator_common.withheld_secrets import MARK
 from tests.support.waiting import forever
 
 pytestmark = pytest.mark.virtual_clock
@@ -119,6 +120,18 @@ async def test_changes_reach_the_other_side_and_copies_end_with_the_bridge() -> 
     assert not any("undone" in line for line in said)
     await asyncio.sleep(TTL_S)
     assert ours.services() == []
+
+
+async def test_a_copy_that_is_listed_without_its_secret_is_written_once() -> None:
+    class Withholding(Memory):
+        def all(self) -> list[Instance]:
+            return [replace(each, fields={"url": f"http://{MARK}@a/"}) for each in super().all()]
+
+    theirs, ours = Memory("old"), Withholding(OURS)
+    theirs.originals["a"] = Instance("a", "1", "up", {}, {"url": "http://ann:secret@a/"})
+    async with running(theirs, ours):
+        await asyncio.sleep(3 * TTL_S)
+        assert (ours.services(), ours.writes) == (["a"], 1)
 
 
 @pytest.mark.ci
