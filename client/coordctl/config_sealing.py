@@ -2,19 +2,21 @@
 
 import os
 import secrets
+import select
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from urllib.parse import quote
+lazy import termios
 
 import click
 lazy from cryptography.hazmat.primitives import serialization
 lazy from cryptography.hazmat.primitives.asymmetric import rsa
 lazy from cryptography.hazmat.primitives.serialization import pkcs12
 
-from coordctl.options import options, shared_options
+from coordctl.options import options, shared_options, warn
 from coordinator_client import InvalidArgument
 from coordinator_common.configuration.sealed import InvalidKey, is_sealed
 from coordinator_common.configuration.text import InvalidDocument, decode
@@ -24,6 +26,8 @@ lazy from coordinator_common.configuration.sealing import read_public_key, seal
 
 KEY_BITS = 3072
 SECRET_SIZE_BYTES_MAX = 256 * 1024
+TYPED_SIZE_BYTES_MAX = 1000
+"""Terminals cut longer lines without a word: at 1,024 bytes on macOS, and at 4,096 on Linux."""
 SPRING_HEADING = (
     "# Opens sealed values in a Spring program. Keep this file as private as its key store.\n"
 )
@@ -53,7 +57,9 @@ def sealed_assignment(words: Sequence[str], public_key: Path | None) -> str:
     with usable_keys():
         key = read_public_key(public_key)
     if sys.stdin.isatty():
-        secret = click.prompt(words[0], hide_input=True, confirmation_prompt=True, err=True)
+        secret = _typed_secret(f"Secret for {words[0]}: ")
+        if secret != _typed_secret("Repeat it: "):
+            raise click.UsageError("the two entries differ")
     else:
         secret = _piped_secret()
     if not secret.strip():
@@ -62,7 +68,32 @@ def sealed_assignment(words: Sequence[str], public_key: Path | None) -> str:
         raise click.UsageError(f"the input {NOT_A_VALUE}")
     if is_sealed(secret):
         raise click.UsageError("the secret is sealed already: store it without --sealed")
+    if "${" in secret:
+        warn("Spring takes ${ for a placeholder, and logs it: for Spring, choose another secret")
     return f"{words[0]}={seal(secret, key)}"
+
+
+def _typed_secret(prompt: str) -> str:
+    """Reads a line without echo. `getpass` would silently drop the further lines of a pasted text."""
+    if sys.platform == "win32":
+        return str(click.prompt(prompt, hide_input=True, prompt_suffix="", err=True))
+    before, mode = termios.tcgetattr(sys.stdin), termios.tcgetattr(sys.stdin)
+    try:
+        mode[3] &= ~termios.ECHO
+        termios.tcsetattr(sys.stdin, termios.TCSANOW, mode)
+        click.echo(prompt, nl=False, err=True)
+        line = sys.stdin.readline()
+        mode[3] &= ~termios.ICANON  # Makes an unfinished line readable.
+        termios.tcsetattr(sys.stdin, termios.TCSANOW, mode)
+        has_more = select.select([sys.stdin], [], [], 0.1)[0]
+    finally:
+        termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, before)
+        click.echo(err=True)
+    if has_more or len(os.fsencode(line)) > TYPED_SIZE_BYTES_MAX:
+        raise click.UsageError(
+            "take a long secret, or one of several lines, from a file: add <FILE"
+        )
+    return line.removesuffix("\n")
 
 
 def _piped_secret() -> str:

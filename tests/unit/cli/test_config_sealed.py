@@ -2,11 +2,13 @@
 
 import base64
 import json
+import os
 import shutil
 import socket
 from dataclasses import dataclass
 from pathlib import Path
 
+import click
 import pydantic
 import pytest
 from click.testing import CliRunner
@@ -366,3 +368,37 @@ def test_a_program_starts_without_the_first_node_and_hears_of_an_unknown_profile
         endpoints = f"127.0.0.1:{dead.getsockname()[1]},{live.client.endpoint}"
         words = "--endpoints", endpoints, "-p", "prdo", "--env", "N=pool", "--", "true"
         assert "profile prdo" in live.run("config", "run", "shop", *words).stderr
+
+
+@pytest.mark.parametrize(
+    ("typed", "refusal"),
+    [
+        (["pä ss\n"] * 2, None),
+        (["one\n", "two\n"], "differ"),
+        (["BEGIN\nEND"], "from a file"),
+        (["BEGIN\nEND\n"], "from a file"),
+        (["x" * 2000 + "\n"], "from a file"),
+    ],
+)
+def test_a_terminal_never_seals_part_of_a_secret(monkeypatch, typed, refusal):
+    keyboard, terminal = os.openpty()
+    entries = iter(typed)
+
+    def answer(text="", **options):
+        if text:
+            os.write(keyboard, next(entries).encode())
+
+    with open(keyboard, "rb", buffering=0), open(terminal, encoding="utf-8") as stdin:
+        monkeypatch.setattr("sys.stdin", stdin)
+        monkeypatch.setattr(click, "echo", answer)
+        if refusal:
+            with pytest.raises(click.UsageError, match=refusal):
+                config_sealing.sealed_assignment(["p"], Path("shop.pub"))
+        else:
+            value = config_sealing.sealed_assignment(["p"], Path("shop.pub")).removeprefix("p=")
+            assert sealing.KeyFile(Path("shop.key")).open(value) == "pä ss"
+
+
+def test_sealing_warns_of_what_spring_takes_for_a_placeholder(live):
+    assert "Spring" in store(live, "p", "pa${ss}").stderr
+    assert "Spring" not in store(live, "p", "pa$$").stderr
