@@ -104,7 +104,7 @@ PACKAGES = {
     ),
     "access": allow(
         "errors settings.core net.rpc audit catalog certificates.issue_time certificates.names node.messages "
-        "state.accounts state.past "
+        "state.accounts state.past state.sign_on "
         "shares.quotas state.consul.sessions state.describing state.description state.view work "
         f"{NODE}",
         "argon2 msgspec coordinator_common.diagnosis.facts coordinator_common.printing "
@@ -237,7 +237,7 @@ PACKAGES = {
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl coordinator_common.subtrees.kinds "
-        "coordinator_common.webhook_keys coordinator_common.diagnosis coordinator_client.pb",
+        "coordinator_common.webhook_keys coordinator_common.diagnosis coordinator_common.sign_on coordinator_client.pb",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
