@@ -23,7 +23,8 @@ def planned(client: Client, now: Rules, then: Rules) -> list[Change]:
     try:
         found = change(dry_run=True)
     except errors.RequestRefused as error:
-        raise Refused(str(error)) from None
+        cure = f"sign_on: upgrade all nodes first, or leave this section out: {error}"
+        raise Refused(cure if error.reason == "OLD_VERSION" else str(error)) from None
     then.sign_on = dict(found.section)
     if not found.changed:
         return []

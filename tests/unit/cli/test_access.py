@@ -323,6 +323,17 @@ def test_sign_on_is_checked_compared_and_exported_without_its_secret(live, monke
 
 
 @full
+def test_an_old_node_refuses_only_the_section_sign_on(live, monkeypatch):
+    def unknown(*given, **named):
+        raise errors.RequestRefused("the server does not know this call", "OLD_VERSION")
+
+    for method in "get_sign_on", "set_sign_on":
+        monkeypatch.setattr(Client, method, unknown)
+    assert "sign_on: upgrade all nodes" in apply(live, SIGN_ON, code=2).stderr
+    apply(live, SMALL)
+
+
+@full
 def test_a_job_that_applies_the_file_keeps_root_and_is_not_pruned(live, monkeypatch):
     monkeypatch.setenv("CLIENT_SECRET", "hunter2")
     live.add_ann()
