@@ -27,6 +27,7 @@ from coordinator.gateways.consul.services.records import OwnCheck, TaggedAddress
 from coordinator.gateways.consul.services.requests import Weights
 from coordinator.work.process import resident_bytes
 from coordinator_common.services.service_rules import RESULTS
+from coordinator_common.withheld_secrets import text_without_secrets
 
 
 class Views:
@@ -146,8 +147,10 @@ class Views:
         registry, found = self._host.registry, []
         for check in registry.checks_of(id):
             running = self._host.checks.running[check.id]
-            own = OwnCheck(check.id, check.name, check.definition.notes, running.type)
-            found.append((own, running.result))
+            texts = check.name, check.definition.notes, running.result.note
+            name, notes, output = map(text_without_secrets, texts)
+            own = OwnCheck(check.id, name, notes, running.type)
+            found.append((own, replace(running.result, note=output)))
         if id in registry.maintenance:
             own = replies.maintenance_check(id, registry.maintenance[id])
             found.append((own, InstanceState("critical")))

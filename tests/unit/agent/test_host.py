@@ -44,6 +44,9 @@ async def test_files_and_registrations_reach_the_catalog(consul, agent):
         assert (await agent.put("agent/check/fail/service:web?note=full")).status == 200
         assert await statuses(consul) == {"serfHealth": "passing", "service:web": "critical"}
         assert (await agent.get("agent/checks")).json["service:web"]["Output"] == "full"
+        await agent.put("agent/check/fail/service:web?note=http://ann:planted@db/")
+        shown = (await agent.get("agent/checks")).json["service:web"]["Output"]
+        assert shown == "http://SECRET-WITHHELD@db/"
         assert (await agent.get("agent/health/service/name/web?format=text")).status == 503
         assert [*(await agent.get("agent/services?filter=Port==80")).json] == ["web"]
         for tcp in (False, True):
