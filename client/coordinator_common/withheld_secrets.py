@@ -81,15 +81,15 @@ def value_without_secrets(key: bytes, value: bytes) -> bytes:
 def definition_without_secrets(fields: dict[str, Any]) -> dict[str, Any]:
     """Returns the fields of an instance's definition without the secrets of its checks."""
     shown = fields | {"checks": _checks(fields["checks"])} if fields.get("checks") else fields
+    if not isinstance(own := fields.get("own"), dict):
+        return shown
     # Consul's API also stores the definitions of the checks that other programs run.
-    if isinstance(own := fields.get("own"), dict) and own.get("checks"):
-        shown = shown | {"own": own | {"checks": _checks(own["checks"])}}
-    if isinstance(own, dict) and isinstance(texts := own.get("texts"), dict):
+    changed = {"checks": _checks(own["checks"])} if own.get("checks") else {}
+    if isinstance(texts := own.get("texts"), dict):
         hide = _url if fields.get("checks") else _without_login
         urls = {n: hide(t) for n, t in texts.items() if n.endswith("Url") and isinstance(t, str)}
-        if texts | urls != texts:
-            shown = shown | {"own": shown["own"] | {"texts": texts | urls}}
-    return shown
+        changed |= {} if urls.items() <= texts.items() else {"texts": texts | urls}
+    return shown | {"own": own | changed} if changed else shown
 
 
 def text_without_secrets(text: str) -> str:
