@@ -235,7 +235,7 @@ def test_grants_move_only_to_a_prefix_that_a_node_reports(live, monkeypatch, set
     report({})
     for each in text, text.replace("app", "run"):
         said = apply(live, each, code=2).stderr
-        assert "role a: " in said and "role b: " in said and f"reports {[*setting][0]}" in said
+        assert "role a: " in said and "role b: " in said and f"reports {min(setting)}" in said
     assert apply(live, export(live)).stdout == "nothing to change\n"
     # Ordinary changes need no node that serves Consul or ZooKeeper.
     for purposes in "locks: c, register: c, topics: c", "consul-keys: c, znodes: c", "run: d":
