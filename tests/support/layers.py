@@ -210,7 +210,7 @@ PACKAGES = {
         f"gateways.subtrees state.consul.sessions {GATEWAY}",
         "aiohttp msgspec coordinator_common.held_purposes coordinator_client.errors "
         "coordinator_common.subtrees coordinator_common.configuration.keys coordinator_common.lock_keys "
-        "coordinator_common.configuration.text coordinator_common.files.json_text",
+        "coordinator_common.configuration.text coordinator_common.files.json_text coordinator_common.sign_on",
     ),
     "features.configuration": allow(
         f"net.http net.outbound access checks features.webhooks schemas state.schemas {GATEWAY}",
