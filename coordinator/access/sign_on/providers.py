@@ -28,6 +28,7 @@ INTERVAL_S = 2.0
 """The least time between two requests for one document, however many JWTs name unknown keys."""
 KEYS_MAX = 200
 DOCUMENTS_MAX = 1_000
+_CHECK_ISSUER = "Check the configured issuer"
 
 
 class Metadata(msgspec.Struct, frozen=True):
@@ -73,12 +74,12 @@ def check_url(url: str, *, loopback: bool = True) -> None:
         raise ValueError("must begin with https://, because only loopback is safe without TLS")
 
 
-def unavailable(url: str, why: str) -> RequestError:
+def unavailable(url: str, why: str, cure: str = "Try again later") -> RequestError:
     """Returns the error for a provider that gives no usable answer."""
     return RequestError(
         Status.UNAVAILABLE,
         "PROVIDER_UNAVAILABLE",
-        f"the provider gave no usable answer at {url}: {why[:300]}. Try again later",
+        f"the provider gave no usable answer at {url}: {why[:300]}. {cure}",
         {"applied": "no"},
     )
 
@@ -116,6 +117,10 @@ async def request(
             return response.status, bytes(body)
     except TimeoutError:
         raise unavailable(url, f"it took more than {TIMEOUT_S:g} s") from None
+    except aiohttp.ClientConnectorCertificateError as error:
+        why = getattr(error.certificate_error, "verify_message", "").rstrip(".")
+        cure = "Check that certificate, and the configured CA, which is `ca` in sign_on"
+        raise unavailable(url, f"its certificate is not trusted: {why}", cure) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise unavailable(url, str(error) or type(error).__name__) from None
 
@@ -153,7 +158,9 @@ class Providers:
         url = issuer.removesuffix("/") + "/.well-known/openid-configuration"
         found = await self._get(url, ca, Metadata)
         if found.issuer != issuer:
-            raise unavailable(url, f"it calls its issuer {found.issuer!r}, and not {issuer!r}")
+            raise unavailable(
+                url, f"it calls its issuer {found.issuer!r}, and not {issuer!r}", _CHECK_ISSUER
+            )
         for name, value in msgspec.structs.asdict(found).items():
             try:
                 if name == "jwks_uri" or (endpoints and name.endswith("_endpoint") and value):
@@ -204,6 +211,8 @@ async def _fetch(document: _Document, url: str, ca: str, kind: type) -> RequestE
     document.tried_s = loop.time()
     try:
         status, body = await request(url, ca)
+        if status == 404 and kind is Metadata:
+            return unavailable(url, "HTTP status 404", _CHECK_ISSUER)
         if status != 200:
             return unavailable(url, f"HTTP status {status}")
         document.value, document.fetched_s = decoded(url, status, body, kind), document.tried_s

@@ -195,7 +195,7 @@ class SignOn:
             jobs = {name: job for name, job in config.jobs.items() if job.issuer == issuer}
             if not jobs:
                 raise refused(
-                    "the access file has no binding in sign_on.jobs for this JWT's issuer"
+                    f"the access file has no binding in sign_on.jobs for this JWT's issuer, {issuer!r:.200}"
                 )
             first, audiences = next(iter(jobs.values())), {each.audience for each in jobs.values()}
             claims = await self._verified(jwt, first, tuple(audiences), details)

@@ -280,9 +280,19 @@ async def test_the_certificate_of_a_provider_is_verified(desk, tmp_path):
     tls.load_cert_chain(*authority.certify("node", "id", "127.0.0.1"))
     async with Provider(tls) as desk.provider:
         await desk.configure({"issuer": desk.provider.issuer})
-        assert "CERTIFICATE_VERIFY_FAILED" in (await refusal(desk.person())).message
+        message = (await refusal(desk.person())).message
+        assert "not trusted" in message and "`ca`" in message and "later" not in message
         await desk.configure({"issuer": desk.provider.issuer, "ca": authority.file.read_text()})
         assert await desk.person()
+
+
+async def test_a_wrong_issuer_does_not_look_like_an_outage(desk):
+    for end in "/", "/no-such-realm":
+        wrong = {"issuer": desk.provider.issuer + end}
+        await desk.configure(wrong, wrong)
+        with pytest.raises(RequestError, match=r"Check the configured issuer$"):
+            await desk.sign_on.metadata(desk.sign_on.people())
+        assert repr(desk.provider.issuer) in (await refusal(desk.log_in_job())).message
 
 
 async def test_the_secret_of_the_client_goes_only_to_its_provider(desk):
