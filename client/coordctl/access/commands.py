@@ -60,8 +60,8 @@ def export() -> None:
 @click.option(
     "--prune",
     is_flag=True,
-    help="Also delete the roles, users and quotas that FILE lacks, except for the users root and dns with their roles. "
-    "FILE must then have all sections.",
+    help="Also delete the roles, users, quotas and parts of sign_on that FILE lacks, except for the users root and dns "
+    "with their roles. FILE must then have all sections.",
 )
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @shared_options
@@ -96,7 +96,7 @@ def _plan(client: Client, sections: Mapping[str, Any], prune: bool) -> list[plan
             f"--prune needs all sections, in case the file is cut off: add `{missing[0]}: {{}}` if there is to be none"
         )
     then = plan.outcome(now, file, prune)
-    changes = [] if file.sign_on is None else sign_on.planned(client, now, then)
+    changes = [] if file.sign_on is None else sign_on.planned(client, now, file, then)
     if faults := list(checks.faults(now, then, client.auth_status(), settings)):
         raise document.Refused(*faults)
     _name_unlisted(file, then, prune)
@@ -105,6 +105,10 @@ def _plan(client: Client, sections: Mapping[str, Any], prune: bool) -> list[plan
 
 def _name_unlisted(file: Rules, then: Rules, prune: bool) -> None:
     names = [
+        *(
+            f"sign_on.{each}"
+            for each in sorted({*then.parts_of_sign_on()} - {*file.parts_of_sign_on()})
+        ),
         *(f"role {name}" for name in then.roles if name not in file.roles and name != ROOT),
         *(f"user {name}" for name in then.users if name not in file.users and name != ROOT),
         *(f"quota of the {each}" for each in then.quotas if each not in file.quotas),

@@ -166,6 +166,8 @@ def _sign_on(section: Any, path: str = "") -> dict[str, Any]:
         try:
             if _SIGN_ON_LISTS.fullmatch(path + name):
                 found[name] = _listed(value)
+            elif path + name in ("people", "jobs"):
+                _mapping(value)
             elif path + name == "people.client_secret":
                 raise InvalidDocument(
                     "put the secret into an environment variable, and name that variable in client_secret_env"

@@ -63,7 +63,10 @@ def outcome(now: Rules, file: Rules, prune: bool) -> Rules:
     quotas = {key: each for key, each in now.quotas.items() if not prune or key.user in users}
     for name, listed in file.users.items():
         users[name] = listed.union(filter(manager_of, now.users.get(name, ())))
-    sign_on = now.sign_on if file.sign_on is None else file.sign_on
+    kept, given = ({} if prune else now.sign_on or {}), file.sign_on or {}
+    sign_on = kept | given
+    if "jobs" in sign_on:
+        sign_on["jobs"] = kept.get("jobs", {}) | given.get("jobs", {})
     return Rules(roles | file.roles, users, quotas | file.quotas, sign_on)
 
 

@@ -48,6 +48,13 @@ class Rules:
     sign_on: dict[str, Any] | None = None
     """None if a file does not have this section."""
 
+    def parts_of_sign_on(self) -> list[str]:
+        """Returns the paths of the provider for people and of the bindings of jobs."""
+        section = self.sign_on or {}
+        return ["people"] * ("people" in section) + [
+            f"jobs.{name}" for name in section.get("jobs", {})
+        ]
+
     def roles_of_sign_on(self) -> set[str]:
         """Returns the roles that groups and jobs get. The cluster must have checked the section."""
         section = self.sign_on or {}

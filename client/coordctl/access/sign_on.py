@@ -12,12 +12,12 @@ from coordctl.access.rules import Rules
 from coordinator_client import Client, errors
 
 
-def planned(client: Client, now: Rules, then: Rules) -> list[Change]:
+def planned(client: Client, now: Rules, file: Rules, then: Rules) -> list[Change]:
     """Returns the change that the section needs, if any, and normalises `then.sign_on`. Raises Refused."""
     if not (now.sign_on or then.sign_on):
         return []
     secret = os.environ.get(
-        str(_flat(then.sign_on).get("people.client_secret_env", "")), ""
+        str(_flat(file.sign_on).get("people.client_secret_env", "")), ""
     ).strip()
     change = partial(client.set_sign_on, then.sign_on or {}, client_secret=secret)
     try:

@@ -323,6 +323,24 @@ def test_sign_on_is_checked_compared_and_exported_without_its_secret(live, monke
 
 
 @full
+def test_only_prune_removes_the_provider_or_a_binding(live, monkeypatch):
+    monkeypatch.setenv("CLIENT_SECRET", "hunter2")
+    apply(live, SIGN_ON)
+    section = yaml.safe_load(SIGN_ON)["sign_on"]
+    one_job = {"jobs": {"other": section["jobs"]["other"]}}
+    assert apply(live, yaml.dump({"sign_on": {"people": section["people"]}})).stdout[:4] == "noth"
+    monkeypatch.setenv("CLIENT_SECRET", "that of another cluster")
+    for part in {}, {"login_ttl_s": 600}, one_job:
+        done = apply(live, yaml.dump({"sign_on": part}))
+        assert done.stdout == "nothing to change\n"
+        assert "sign_on.people" in done.stderr and "sign_on.jobs.rights" in done.stderr
+    for part in "jobs: [a]", "people: ":
+        assert "expected lines" in apply(live, f"sign_on: {{{part}}}", code=2).stderr
+    apply(live, NOTHING + yaml.dump({"sign_on": one_job}), "--prune")
+    assert live.client.get_sign_on() == one_job
+
+
+@full
 def test_an_old_node_refuses_only_the_section_sign_on(live, monkeypatch):
     def unknown(*given, **named):
         raise errors.RequestRefused("the server does not know this call", "OLD_VERSION")
@@ -345,8 +363,9 @@ def test_a_job_that_applies_the_file_keeps_root_and_is_not_pruned(live, monkeypa
     finally:
         live.stage.run(provider.stop)
     assert "job~" not in export(live, *job)
-    for other in text.replace("'7'", "'9'"), "[a]".join(text.rsplit("[root]", 1)), "sign_on: {}":
-        assert "root from you" in apply(live, other, login=job, code=2).stderr
+    without = NOTHING + "sign_on: {}"
+    for other in text.replace("'7'", "'9'"), "[a]".join(text.rsplit("[root]", 1)), without:
+        assert "root from you" in apply(live, other, "--prune", login=job, code=2).stderr
     said = apply(live, text.replace("[root]", "[a]", 1), "--prune", login=job).stdout
     assert "delete user ann" in said and "job~" not in said
     assert "roles root" in live.run(*job, "auth", "status").stdout
