@@ -13,7 +13,7 @@ import click
 from coordctl import arguments
 from coordctl.config import label_option, mention_unknown_profiles, profiles_of, profiles_option
 from coordctl.config_sealing import key_path, usable_keys
-from coordctl.options import options, shared_options
+from coordctl.options import options, shared_options, warn
 from coordctl.processes import environment
 from coordctl.processes.command_line import RunsChild
 from coordinator_client import InvalidArgument
@@ -82,6 +82,8 @@ def run(
         values = {variable: _text(merged, each) for variable, each in wanted.items()}
     except InvalidDocument as error:
         raise InvalidArgument(f"nothing was run: {error}") from None
+    if all(each.place.application != name for each in merged.sources):
+        warn(f"{name} has no document for these profiles, so the values are the shared ones")
     variables = {os.fsencode(each): os.fsencode(value) for each, value in given.items()}
     for variable, value in values.items():
         variables[os.fsencode(variable)] = value.encode(errors="surrogateescape")

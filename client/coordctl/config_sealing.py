@@ -68,8 +68,8 @@ def sealed_assignment(words: Sequence[str], public_key: Path | None) -> str:
         raise click.UsageError(f"the input {NOT_A_VALUE}")
     if is_sealed(secret):
         raise click.UsageError("the secret is sealed already: store it without --sealed")
-    if "${" in secret:
-        warn("Spring takes ${ for a placeholder, and logs it: for Spring, choose another secret")
+    if "}" in secret.replace(r"\${", "").partition("${")[2]:
+        warn(r"Spring takes ${…} for a placeholder, and logs it: for Spring, seal \${…} instead")
     return f"{words[0]}={seal(secret, key)}"
 
 
@@ -78,6 +78,7 @@ def _typed_secret(prompt: str) -> str:
     if sys.platform == "win32":
         return str(click.prompt(prompt, hide_input=True, prompt_suffix="", err=True))
     before, mode = termios.tcgetattr(sys.stdin), termios.tcgetattr(sys.stdin)
+    has_more = False
     try:
         mode[3] &= ~termios.ECHO
         termios.tcsetattr(sys.stdin, termios.TCSANOW, mode)
@@ -85,7 +86,9 @@ def _typed_secret(prompt: str) -> str:
         line = sys.stdin.readline()
         mode[3] &= ~termios.ICANON  # Makes an unfinished line readable.
         termios.tcsetattr(sys.stdin, termios.TCSANOW, mode)
-        has_more = select.select([sys.stdin], [], [], 0.1)[0]
+        # Read all of a paste, or the shell would run the rest.
+        while select.select([sys.stdin], [], [], 0.1)[0] and os.read(sys.stdin.fileno(), 4096):
+            has_more = True
     finally:
         termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, before)
         click.echo(err=True)

@@ -61,7 +61,7 @@ from coordinator_common.printing import visible
     "--sealed",
     is_flag=True,
     help="Read the value of the one NAME from standard input, and store it encrypted, so that only programs with the "
-    "private key can read it. A single line loses its line end.",
+    "private key can read it. A single line loses the line ends after it.",
 )
 @click.option("--public-key", type=key_path, metavar="FILE", help="The key for --sealed.")
 @wait_option

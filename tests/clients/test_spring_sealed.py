@@ -2,8 +2,10 @@
 
 import base64
 import json
+import shutil
 import subprocess
 import urllib.request
+from contextlib import contextmanager
 from pathlib import Path
 
 import javaproperties
@@ -42,16 +44,29 @@ def seal(secret):
     coordctl("config set shop db.password --sealed --public-key shop.pub", secret)
 
 
-def test_a_spring_program_opens_a_sealed_value_and_refuses_a_changed_bit(endpoint, tmp_path):
-    command = java(SPRING / "program" / "Program.java", "spring-program")
-    (port,) = find_free_ports(1)
-    url, spring = f"http://127.0.0.1:{port}", f"http://{endpoint}/spring"
-    options = (
+def program_options(port):
+    return (
         "--server.address=127.0.0.1",
         f"--server.port={port}",
         "--spring.application.name=shop",
         "--management.endpoints.web.exposure.include=refresh",
     )
+
+
+def refreshed(url):
+    """Makes a program read its settings again, and returns its greeting."""
+    refresh = urllib.request.Request(
+        f"{url}/actuator/refresh", b"{}", {"Content-Type": "application/json"}
+    )
+    urllib.request.urlopen(refresh, timeout=60).close()
+    return ask(f"{url}/greeting")[2]
+
+
+def test_a_spring_program_opens_a_sealed_value_and_refuses_a_changed_bit(endpoint, tmp_path):
+    command = java(SPRING / "program" / "Program.java", "spring-program")
+    (port,) = find_free_ports(1)
+    url, spring = f"http://127.0.0.1:{port}", f"http://{endpoint}/spring"
+    options = program_options(port)
     key, server = (
         "--spring.config.additional-location=shop.properties",
         f"--spring.config.import=configserver:{spring}",
@@ -60,12 +75,10 @@ def test_a_spring_program_opens_a_sealed_value_and_refuses_a_changed_bit(endpoin
     seal("first")
     with running(command, tmp_path, *options, key, server) as (process, log):
         assert until_answered(f"{url}/greeting", process, log) == "<first>"
+        seal(r"pa\${ss}")
+        assert refreshed(url) == "<pa${ss}>"
         seal(SECRET)
-        refresh = urllib.request.Request(
-            f"{url}/actuator/refresh", b"{}", {"Content-Type": "application/json"}
-        )
-        urllib.request.urlopen(refresh, timeout=60).close()
-        assert ask(f"{url}/greeting")[2] == f"<{SECRET}>"
+        assert refreshed(url) == f"<{SECRET}>"
 
     for format, hint in (("yml", ""), ("properties", ""), ("json", "[.yml]")):
         Path(f"merged.{format}").write_text(ask(f"{spring}/shop-default.{format}")[2])
@@ -80,6 +93,42 @@ def test_a_spring_program_opens_a_sealed_value_and_refuses_a_changed_bit(endpoin
     with running(command, tmp_path, *options, key, server) as (process, log):
         assert process.wait(START_S) != 0
         assert "Cannot decrypt: key=db.password" in log.read_text()
+
+
+def test_a_key_is_rotated_by_label_while_the_old_program_runs(endpoint, tmp_path):
+    command = java(SPRING / "program" / "Program.java", "spring-program")
+
+    @contextmanager
+    def deployed(key, label):
+        (port,) = find_free_ports(1)
+        (folder := tmp_path / label).mkdir()
+        for extension in ("p12", "properties"):
+            shutil.copy(f"{key}.{extension}", folder)
+        options = (
+            *program_options(port),
+            f"--spring.config.additional-location={key}.properties",
+            f"--spring.config.import=configserver:http://{endpoint}/spring",
+            f"--spring.cloud.config.label={label}",
+        )
+        with running(command, folder, *options) as (process, log):
+            url = f"http://127.0.0.1:{port}"
+            assert until_answered(f"{url}/greeting", process, log) == "<own shared>"
+            yield url
+
+    Path("git").mkdir()
+    Path("git/shop.yaml").write_text("greeting: <${db.password} ${mail}>")
+    coordctl("config push git")
+    seal("own")
+    coordctl("config set application mail --sealed --public-key shop.pub", "shared")
+    coordctl("config pull git")
+    with deployed("shop", "main") as old:
+        coordctl("config keygen new")
+        coordctl("config push git --label v2")
+        for name in ("shop", "application"):
+            coordctl(f"config reseal {name} --label v2 --old-key shop.key --public-key new.pub")
+        with deployed("new", "v2"):
+            assert refreshed(old) == "<own shared>"
+        coordctl("config push git --label v2", code=2)
 
 
 def test_values_of_all_modes_are_resealed(endpoint):

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from coordctl.options import EXIT_REFUSED
 from tests.cluster.from_init import from_init
 from tests.support.waiting import wait_until
 
@@ -169,3 +170,11 @@ def test_a_start_script_gets_values_that_no_shell_has_read(cluster):
         done = coordctl(*words, f"--env=A={name}", *script, code=2)
         assert name in done.stderr and not done.stdout
     coordctl(*run, "--env=A=password", "--", "./missing", code=127)
+
+
+def test_waiting_notices_the_wrong_public_key(cluster):
+    seal(FIRST)
+    cluster.ctl("config", "keygen", "other")
+    words = "config", "set", "shop", "token", "--sealed", "--public-key=other.pub", "--wait"
+    with cluster.connect() as client, client.config("shop", key_file="shop.key"):
+        assert "token: no key" in coordctl(*words, input="x", code=EXIT_REFUSED).stderr

@@ -80,10 +80,10 @@ class Memory:
         before = kv.mod_revision + 1 if kv else 0
         versions = self._client.history(place.key, before_revision=before)
         if remembered is None and kv and content and self.may_record(place.application):
-            # Even a first push must not bring back a sealed value that was replaced, as by a rotation.
-            new = _sealed_in(content) - _sealed_in(kv.value)
-            for number, each in enumerate(versions if new else ()):
-                if new & _sealed_in(each.kv.value):
+            # Even a first push must not drop a sealed value that came later than its document, as by a rotation.
+            lost = _sealed_in(kv.value) - _sealed_in(content)
+            for number, each in enumerate(_since_creation(versions) if lost else ()):
+                if lost - _sealed_in(each.kv.value):
                     return OtherChange(each.kv.value, versions[:number])
         last = versions[0].kv.mod_revision if versions else 0
         older = remembered is None and (record.since is None or last < record.since)

@@ -47,7 +47,11 @@ def execute(command: list[str], environment: dict[bytes, bytes] | None) -> int:
     except OSError as error:
         if error.errno == errno.ENOEXEC:  # Run a script without "#!" in sh, like cron.
             os.execve("/bin/sh", ["sh", "-c", 'exec "$0" "$@"', *command], variables)
-        print(f"coordctl: {command[0]}: {error.strerror}", file=sys.stderr)
+        why = error.strerror
+        if error.errno == errno.E2BIG:
+            name, value = max(variables.items(), key=lambda each: len(each[1]))
+            why = f"{why}; the largest variable is {os.fsdecode(name)}, with {len(value):,} bytes"
+        print(f"coordctl: {command[0]}: {why}", file=sys.stderr)
         return EXIT_NOT_EXECUTABLE
 
 

@@ -3,8 +3,12 @@
 import base64
 import json
 import os
+import select
 import shutil
 import socket
+import subprocess
+import sys
+import threading
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -112,6 +116,7 @@ def test_each_format_is_sealed_pulled_pushed_and_resealed(live, format):
     ("given", "secret"),
     [
         (b"\xef\xbb\xbf a b \r\n", " a b "),
+        (b"a\n\n", "a"),
         ("é\r\n".encode("utf-16"), "é"),
         (b"one\r\ntwo\n", "one\r\ntwo\n"),
     ],
@@ -341,14 +346,25 @@ def test_no_exception_carries_a_secret_into_the_cluster(live, monkeypatch, caplo
         assert SECRET not in f"{config.error}{caplog.text}"
 
 
-def test_a_first_push_does_not_undo_a_rotation(live):
-    live.client.put(DEFAULT, f"password: '{sealed()}'\npool: 1\n")
+@pytest.mark.parametrize("pulled", ["sealed", "in clear", "absent"])
+def test_a_first_push_does_not_undo_sealing_or_a_rotation(live, pulled):
+    line = {"sealed": f"password: '{sealed()}'\n", "in clear": "password: old\n", "absent": ""}
+    live.client.put(DEFAULT, line[pulled] + "pool: 1\n")
     live.run("config", "pull", "git")
-    live.run(*ROTATE)
+    live.run(*ROTATE) if pulled == "sealed" else store(live, "password", SECRET)
     for file in Path("git").rglob("*.yaml"):
         file.write_text(file.read_text().replace("pool: 1", "pool: 2"))
     assert "config pull" in live.run("config", "push", "git", code=2).stderr
     live.run("config", "pull", "git")
+    live.run("config", "push", "git")
+
+
+def test_a_first_push_may_replace_a_sealed_value_that_nobody_has_changed(live):
+    value = sealed()
+    for pool in (1, 2):
+        live.client.put(DEFAULT, f"password: '{value}'\npool: {pool}\n")
+    Path("git").mkdir()
+    Path("git/shop.yaml").write_text(f"password: '{sealed()}'\npool: 2\n")
     live.run("config", "push", "git")
 
 
@@ -360,14 +376,47 @@ def test_resealing_names_shared_values_with_the_old_key(live):
     assert SHARED in live.run(*ROTATE).stderr
 
 
-def test_a_program_starts_without_the_first_node_and_hears_of_an_unknown_profile(live, monkeypatch):
-    live.client.put(DEFAULT, "pool: 1")
+@pytest.mark.full
+def test_commands_need_no_first_node(live, monkeypatch):
+    store(live, "password", SECRET)
+    live.client.put(SHARED, "pool: 1")
     monkeypatch.setattr(config_run, "execute", lambda command, variables: int(variables[b"N"]) - 1)
+    Path("access.yaml").write_text(live.run("access", "export").stdout)
+    live.add_ann()
+    monkeypatch.setenv("COORDINATOR_TOKEN", live.client.issue_token("root", "x").token)
     with socket.socket() as dead:
         dead.bind(("127.0.0.1", 0))
         endpoints = f"127.0.0.1:{dead.getsockname()[1]},{live.client.endpoint}"
-        words = "--endpoints", endpoints, "-p", "prdo", "--env", "N=pool", "--", "true"
-        assert "profile prdo" in live.run("config", "run", "shop", *words).stderr
+        for line in (
+            "config run shop --env N=pool -- true",
+            " ".join(ROTATE),
+            "access export",
+            "access apply access.yaml --dry-run",
+            "user passwd ann",
+        ):
+            live.run("--endpoints", endpoints, *line.split(), input="y")
+
+
+@pytest.mark.parametrize(
+    ("names", "warning"),
+    [("shop", ""), ("shop -p prdo", "profile prdo"), ("shpo", "shpo has no document")],
+)
+def test_a_start_script_hears_of_misspelt_names(live, monkeypatch, names, warning):
+    for key in (DEFAULT, SHARED):
+        live.client.put(key, "pool: 1")
+    monkeypatch.setattr(config_run, "execute", lambda command, variables: 0)
+    said = live.run("config", "run", *names.split(), "--env", "N=pool", "--", "true").stderr
+    assert warning in said if warning else not said
+
+
+@pytest.mark.full
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems have other limits")
+def test_a_variable_that_is_too_large_is_named(live):
+    store(live, "big", "x" * 200_000)
+    words = f"--endpoints {live.client.endpoint} config run shop --private-key shop.key --env BIG=big -- true"
+    command = [sys.executable, "-m", "coordctl", *words.split()]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 126 and "BIG, with 200,000 bytes" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -399,6 +448,20 @@ def test_a_terminal_never_seals_part_of_a_secret(monkeypatch, typed, refusal):
             assert sealing.KeyFile(Path("shop.key")).open(value) == "pä ss"
 
 
+@pytest.mark.full
+def test_no_rest_of_a_long_paste_reaches_the_shell(monkeypatch):
+    keyboard, terminal = os.openpty()
+    paste = threading.Thread(target=os.write, args=(keyboard, b"a line of a secret\n" * 10_000))
+    paste.daemon = True
+    with open(keyboard, "rb", buffering=0), open(terminal, encoding="utf-8") as stdin:
+        monkeypatch.setattr("sys.stdin", stdin)
+        monkeypatch.setattr(click, "echo", lambda text="", **_: text and paste.start())
+        with pytest.raises(click.UsageError, match="from a file"):
+            config_sealing.sealed_assignment(["p"], Path("shop.pub"))
+        assert not select.select([stdin], [], [], 0.5)[0]
+    paste.join()
+
+
 def test_sealing_warns_of_what_spring_takes_for_a_placeholder(live):
     assert "Spring" in store(live, "p", "pa${ss}").stderr
-    assert "Spring" not in store(live, "p", "pa$$").stderr
+    assert "Spring" not in store(live, "p", r"pa$$\${ss}${").stderr
