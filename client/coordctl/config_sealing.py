@@ -16,6 +16,7 @@ lazy from cryptography.hazmat.primitives import serialization
 lazy from cryptography.hazmat.primitives.asymmetric import rsa
 lazy from cryptography.hazmat.primitives.serialization import pkcs12
 
+from coordctl import arguments
 from coordctl.options import options, shared_options, warn
 from coordinator_client import InvalidArgument
 from coordinator_common.configuration.sealed import InvalidKey, is_sealed
@@ -96,6 +97,8 @@ def _typed_secret(prompt: str) -> str:
         raise click.UsageError(
             "take a long secret, or one of several lines, from a file: add <FILE"
         )
+    if not arguments.is_utf8(line):
+        raise click.UsageError("the secret is not UTF-8: check the encoding of your terminal")
     return line.removesuffix("\n")
 
 

@@ -49,8 +49,8 @@ def execute(command: list[str], environment: dict[bytes, bytes] | None) -> int:
             os.execve("/bin/sh", ["sh", "-c", 'exec "$0" "$@"', *command], variables)
         why = error.strerror
         if error.errno == errno.E2BIG:
-            name, value = max(variables.items(), key=lambda each: len(each[1]))
-            why = f"{why}; the largest variable is {os.fsdecode(name)}, with {len(value):,} bytes"
+            key, value = max(variables.items(), key=lambda each: len(each[1]))
+            why = f"{why}; the largest variable is {os.fsdecode(key)}, with {len(value):,} bytes"
         print(f"coordctl: {command[0]}: {why}", file=sys.stderr)
         return EXIT_NOT_EXECUTABLE
 

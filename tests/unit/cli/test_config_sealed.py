@@ -424,6 +424,7 @@ def test_a_variable_that_is_too_large_is_named(live):
     [
         (["pä ss\n"] * 2, None),
         (["one\n", "two\n"], "differ"),
+        (["caf\udce9\n"], "not UTF-8"),
         (["BEGIN\nEND"], "from a file"),
         (["BEGIN\nEND\n"], "from a file"),
         (["x" * 2000 + "\n"], "from a file"),
@@ -435,9 +436,9 @@ def test_a_terminal_never_seals_part_of_a_secret(monkeypatch, typed, refusal):
 
     def answer(text="", **options):
         if text:
-            os.write(keyboard, next(entries).encode())
+            os.write(keyboard, os.fsencode(next(entries)))
 
-    with open(keyboard, "rb", buffering=0), open(terminal, encoding="utf-8") as stdin:
+    with open(keyboard, "rb", buffering=0), open(terminal, errors="surrogateescape") as stdin:
         monkeypatch.setattr("sys.stdin", stdin)
         monkeypatch.setattr(click, "echo", answer)
         if refusal:
