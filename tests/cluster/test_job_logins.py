@@ -2,6 +2,8 @@
 
 import asyncio
 import shutil
+import time
+from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -10,6 +12,7 @@ from click.testing import CliRunner
 from coordctl.commands import root as coordctl
 from coordinator.cli import main as coordinator
 from coordinator_client import errors
+from coordinator_client._transport import credentials
 from tests.cluster.interfaces import INTERFACES, Caller
 from tests.cluster.secured import OPTIONAL, secured
 from tests.support.oidc_provider import Provider
@@ -32,9 +35,19 @@ def log_in_everywhere(provider, stop_provider, folder, monkeypatch):
         assert root.set_sign_on(section).changed
         for key in ("/a", "/consul/a", "/services/shop/instances/1"):
             root.put(key, '{"address": "10.1.2.3", "port": 80}')
+        log_in = coordctl, "login", "--jwt-file", "-"
+        # A login that has ended does not give way to root's certificate.
+        root.delete_user(run(*log_in, input=jwt).split()[3])
+        cluster.wait_digests_equal()
+        with monkeypatch.context() as later:
+            for clock in time, SimpleNamespace(time_ns=lambda: 2 * time.time_ns()):
+                later.setattr(credentials, "time", clock)
+                assert "coordctl logout" in run(coordctl, "put", "/a", "as root", code=1)
+            assert "has no single sign-on" in run(coordctl, "login", code=2)
+        run(coordctl, "logout")
+        run(coordctl, "get", "/a")
         for name in "CERT", "KEY":
             monkeypatch.delenv(f"COORDINATOR_{name}")
-        log_in = coordctl, "login", "--jwt-file", "-"
         assert "no binding" in run(*log_in, input=provider.jwt(aud="ci", sub="2"), code=1)
         assert "expired" in run(*log_in, input=provider.jwt(aud="ci", exp=1), code=1)
         user = run(*log_in, input=f"\ufeff{jwt}\r\n").split()[3]

@@ -248,6 +248,8 @@ def dump(sections: Mapping[str, Any]) -> bytes:
             node = super().represent_str(data)
             # Only double quotes keep every line break of Unicode.
             node.style = None if data.isprintable() else '"'
+            if data.startswith("-----BEGIN") and data.replace("\n", "").isprintable():
+                node.style = "|"
             return node
 
         def represent_list(self, data: Iterable[Any]) -> yaml.SequenceNode:

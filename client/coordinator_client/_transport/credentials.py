@@ -16,6 +16,7 @@ from typing import Any
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import lazy, validation
+from coordinator_common.sign_on import is_signed_on
 
 USER_VARIABLE = "COORDINATOR_USER"
 PASSWORD_VARIABLE = "COORDINATOR_PASSWORD"
@@ -37,7 +38,9 @@ class Credentials:
     token: str = field(default="", repr=False)
     """An API token, or a token from an earlier login."""
     token_given: bool = False
-    """Whether the program was given the token, instead of finding it among the stored logins."""
+    """Whether the client keeps to the token after its end. That holds for one that the program was given, and for a
+    stored one of single sign-on, which is short, if the client would otherwise act as the user of its certificate.
+    """
     token_file: Path | None = None
     """The file in which the given token may be replaced."""
     certificate: str | None = None
@@ -91,7 +94,8 @@ def find_credentials(
     find_stored = functools.partial(StoredTokens(environment).find, endpoints)
     stored = find_stored()
     if stored is not None and user in ("", stored.user):
-        return replace(stored, find_stored=find_stored)
+        kept = has_certificate and is_signed_on(stored.user)
+        return replace(stored, find_stored=find_stored, token_given=kept)
     if user:
         raise InvalidArgument(
             f"the user {validation.shown(user)} has no password: give one, set {PASSWORD_VARIABLE}, or use "
@@ -153,14 +157,18 @@ class StoredTokens:
         self.path = _path(environment)
 
     def find(self, endpoints: Sequence[str]) -> Credentials | None:
-        """Returns the token of the first endpoint that has one; None if there is no token, or it has expired."""
+        """Returns the token of the first endpoint that has one; None if there is no token, or it has expired.
+
+        A token of single sign-on is returned until the next login or logout, so that its end is an error.
+        """
         if self.path is None or not (entries := self._read(self.path)):
             return None
         now_ms = time.time_ns() // 1_000_000
         for endpoint in endpoints:
             match entries.get(endpoint):
                 case {"user": str(user), "token": str(token), "expires_ms": int(expires_ms)}:
-                    if expires_ms > now_ms and token.isascii() and token.isprintable():
+                    usable = expires_ms > now_ms or is_signed_on(user)
+                    if usable and token.isascii() and token.isprintable():
                         certificate = entries[endpoint].get("certificate")
                         return Credentials(user, token=token, certificate=certificate)
         return None

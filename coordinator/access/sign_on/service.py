@@ -166,7 +166,7 @@ class SignOn:
             user, digest = _named(PERSON, name, people.issuer, claims["sub"])
             grounds = tuple(sorted(groups & people.groups.keys()))
             mark = "" if once is None else mark_name(*once)
-            why = f"none of your {len(groups)} groups has a role in this cluster"
+            why = f"none of your groups ({len(groups)} in all) has a role in this cluster"
             if not groups:
                 why = f"the provider names no groups for you in the claim {people.groups_claim}, so you have no role"
             change = SignOnUser(user, digest, grounds, configured.revision, mark)
@@ -204,9 +204,11 @@ class SignOn:
             if people is not None and people.issuer == issuer and people.client_id in clients:
                 raise refused("the JWT was issued for people: ask for the audience of a binding")
             grounds = tuple(name for name, job in jobs.items() if _matches(job, claims))
-            why = "no binding gives a role to a JWT with this audience and these claims"
             if not grounds:
-                raise _no_roles(why)
+                raise _no_roles(
+                    "no binding gives a role to a JWT with this audience and these claims"
+                )
+            why = f"the roles of the binding {grounds[0]} don't exist"
             # Jobs with one subject but different bindings are different users, so that neither gets the other's roles.
             user, digest = _named(JOB, grounds[0], first.issuer, claims["sub"], *grounds)
             change = SignOnUser(user, digest, grounds, configured.revision)

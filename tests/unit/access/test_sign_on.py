@@ -130,7 +130,7 @@ async def test_running_logins_follow_the_groups_and_the_configuration(desk):
     assert (await desk.roles(first), await desk.roles(job)) == (["eve"], ["ann"])
 
     error = await refusal(desk.person(groups=["other"]))
-    assert (error.reason, "none of your 1 groups" in error.message) == ("NO_ROLES", True)
+    assert (error.reason, "none of your groups (1" in error.message) == ("NO_ROLES", True)
     second = await desk.person()
     assert (await desk.roles(first), await desk.roles(second)) == (None, ["eve"])
 

@@ -80,10 +80,13 @@ class Login:
     def explain(self, failure: Failure) -> Failure:
         """Returns the failure of a call, with a message that names the stored token if its end is the cause.
 
-        The call was sent without that token, so the node can't know of it.
+        The node can't know that the token was stored, and most calls are sent without it.
         """
         if failure.reason == "LOGIN_REQUIRED" and self.expired:
             return replace(failure, message=STORED_TOKEN_ENDED)
+        if failure.reason == "INVALID_TOKEN" and self._credentials.token_given and self.user:
+            other = "or coordctl logout to act as the user of your certificate"
+            return replace(failure, message=f"{STORED_TOKEN_ENDED}, {other}")
         return failure
 
     def expect_password(self, password: str) -> None:
@@ -102,7 +105,11 @@ class Login:
     def prefer_certificate(self, path: str) -> None:
         """Drops a stored login that was not made with this certificate. Call it before the client's first request."""
         if self._credentials.certificate not in (None, path):
-            self._credentials, self.token = Credentials(), ""
+            self.drop()
+
+    def drop(self) -> None:
+        """Makes the client do without a token. Call it before the client's first request."""
+        self._credentials, self.token = Credentials(), ""
 
     @io.shielded
     def may_help(self, failure: Failure, number: int) -> bool:
