@@ -20,8 +20,7 @@ NOT_OFFERED = ("PATH_NOT_FOUND", "NO_SIGN_ON")
 def sign_on() -> Token:
     """Shows a code, and waits until the person has confirmed it."""
     with options().connect() as client:
-        client._connection.login.drop()  # The previous login may have ended.
-        api = HttpApi(client)
+        api = HttpApi(client, anonymous=True)  # The previous login may have ended.
         try:
             prompt = api.post("/sign-on/device", None, PROVIDER_S)
         except errors.RequestRefused as error:

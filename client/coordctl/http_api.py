@@ -44,10 +44,12 @@ NEEDS_HTTP = (
 class HttpApi:
     """The HTTP API of a client's nodes, with the client's user and TLS settings. Methods raise CoordinatorError."""
 
-    def __init__(self, client: Client, *, connected: bool = False) -> None:
+    def __init__(self, client: Client, *, connected: bool = False, anonymous: bool = False) -> None:
         """`connected` says that the client has already tried to log in and to find a node."""
         self._connection = client._connection
         self._tls = None if (tls := options().tls) is None else secured(tls)
+        if anonymous:
+            self._connection.login.drop()
         if not connected:
             # This call logs in, finds a node that answers, and explains why none does.
             ask(client, AUTH_STATUS, AuthStatusRequest())

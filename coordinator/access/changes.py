@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from coordinator.audit.entries import CHANGE, DENIED, Event, short, short_key
 from coordinator.consensus.interface import AddLearner, MemberChange, Move, Promote, Remove
 from coordinator.errors import unknown_command
-from coordinator.state.accounts import Need
+from coordinator.state.accounts import ROOT, Need
 from coordinator.state.commands import (
     AddRole,
     AddToken,
@@ -122,8 +122,12 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
             return change("set roles", user=user)
         case ReplaceToken(user=user, token=token):
             return change("change token", user=user, token=token.id[:8])
-        case SetSignOn():
-            return change("set sign-on")
+        case SetSignOn(config=config):
+            given = [*config.people.groups.items()] if config.people else []
+            given += ((f"job {name}", job.roles) for name, job in config.jobs.items())
+            root = ",".join(name for name, roles in given if ROOT in roles)
+            issuer = config.people.issuer if config.people else "none"
+            return change("set sign-on", issuer=issuer, root=root or "none")
         case SignOnUser(user=user):
             return change("sign on", user=user)
         case EnableAuth():

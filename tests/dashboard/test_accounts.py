@@ -10,6 +10,7 @@ from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
 from tests.dashboard.logins import nodes, open_as, root
 from tests.support.oidc_provider import Provider
+from tests.support.ports import NOWHERE
 
 __all__ = ["nodes", "root"]
 
@@ -166,6 +167,14 @@ def test_a_user_of_sign_on_can_only_be_deleted(page, root):
     send(dialog, "Delete")
     rows(page, "Users").first.wait_for()
     assert page.request.get("/api/v1/me", headers=bearer).status == 401
+
+
+def test_sign_on_is_offered_after_a_failed_request(page, root):
+    root.set_sign_on({"people": {"issuer": f"http://{NOWHERE}", "client_id": "coordinator"}})
+    page.route("**/api/v1/sign-on", lambda route: route.abort("connectionreset"), times=1)
+    page.goto("/")
+    page.get_by_role("button", name="Single sign-on").wait_for()
+    root.set_sign_on({})
 
 
 def test_a_user_without_the_role_root_gets_no_controls(page, root):

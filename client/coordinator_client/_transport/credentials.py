@@ -16,7 +16,6 @@ from typing import Any
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import lazy, validation
-from coordinator_common.sign_on import is_signed_on
 
 USER_VARIABLE = "COORDINATOR_USER"
 PASSWORD_VARIABLE = "COORDINATOR_PASSWORD"
@@ -94,7 +93,7 @@ def find_credentials(
     find_stored = functools.partial(StoredTokens(environment).find, endpoints)
     stored = find_stored()
     if stored is not None and user in ("", stored.user):
-        kept = has_certificate and is_signed_on(stored.user)
+        kept = has_certificate and _is_signed_on(stored.user)
         return replace(stored, find_stored=find_stored, token_given=kept)
     if user:
         raise InvalidArgument(
@@ -105,6 +104,12 @@ def find_credentials(
     if not has_certificate and (token := environment.get(TOKEN_VARIABLE)):
         return Credentials(token=_checked(token, TOKEN_VARIABLE), token_given=True)
     return Credentials(find_stored=find_stored)
+
+
+def _is_signed_on(user: str) -> bool:
+    with lazy.importing():
+        from coordinator_common.sign_on import is_signed_on
+    return is_signed_on(user)
 
 
 def read_token(path: Path) -> str:
@@ -167,7 +172,7 @@ class StoredTokens:
         for endpoint in endpoints:
             match entries.get(endpoint):
                 case {"user": str(user), "token": str(token), "expires_ms": int(expires_ms)}:
-                    usable = expires_ms > now_ms or is_signed_on(user)
+                    usable = expires_ms > now_ms or _is_signed_on(user)
                     if usable and token.isascii() and token.isprintable():
                         certificate = entries[endpoint].get("certificate")
                         return Credentials(user, token=token, certificate=certificate)

@@ -245,6 +245,7 @@ class SignOn:
             raise refused(result.message) if result.code is Code.SIGN_ON else error_of(result)
         if user is None or not user.roles or not accounts.enabled:
             raise refused("the login was ended at once: try again")
+        details["roles"] = ",".join(user.roles)[:1000]
         ttl_ms = min(self._configured.config.login_ttl_s * 1000, node.timing.token_ttl_ms)
         now_ms, revision = node.clock.now_ms, node.state.revision
         token = tokens.issue(accounts, user.name, ttl_ms, now_ms, revision=revision)

@@ -99,6 +99,14 @@ async def test_a_person_is_the_author_but_never_a_local_user(desk):
     assert odd.user.startswith("sso~a_b____é") and await desk.roles(odd) == ["ann"]
 
 
+async def test_the_audit_log_says_who_gets_root(desk):
+    await desk.configure({"groups": {"shop": ["root"], "billing": ["bob"]}}, {"roles": ["root"]})
+    await desk.person()
+    details = [dict(each.details) for each in await desk.gated.audited()]
+    assert {"issuer": desk.provider.issuer, "root": "shop,job deploy"} in details
+    assert [each["roles"] for each in details if "subject" in each] == ["root"]
+
+
 async def test_a_login_cannot_be_made_permanent(desk):
     user = (await desk.person()).user
     for change in (

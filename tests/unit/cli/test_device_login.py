@@ -30,7 +30,7 @@ def nodes(monkeypatch, tmp_path):
 
     clock = SimpleNamespace(sleep=found.pauses_s.append, monotonic=lambda: sum(found.pauses_s))
     monkeypatch.setattr(device_login, "time", clock)
-    monkeypatch.setattr(device_login, "HttpApi", lambda client: SimpleNamespace(post=post))
+    monkeypatch.setattr(device_login, "HttpApi", lambda *_, **__: SimpleNamespace(post=post))
     monkeypatch.setenv("COORDINATOR_TOKENS", str(found.tokens))
     return found
 

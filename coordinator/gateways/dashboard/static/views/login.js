@@ -4,6 +4,8 @@ import { h, render } from "../lib/dom.js";
 import { logIn } from "../server/account.js";
 import { beginSignOn, isSignOnOffered, signOn } from "../server/sign_on.js";
 
+const RETRY_MS = 2000;
+
 export class LoginView {
   /** @param {HTMLElement} main */
   constructor(main) {
@@ -11,6 +13,7 @@ export class LoginView {
     this.failure = signOn.failure;
     signOn.failure = "";
     this.busy = this.closed = this.offersSignOn = false;
+    this.retry = 0;
     this.#draw();
     this.load();
   }
@@ -22,8 +25,14 @@ export class LoginView {
   }
 
   async load() {
-    this.offersSignOn = await isSignOnOffered().catch(() => this.offersSignOn);
-    this.#draw();
+    clearTimeout(this.retry);
+    if (this.closed) return;
+    try {
+      this.offersSignOn = await isSignOnOffered();
+      this.#draw();
+    } catch {
+      this.retry = setTimeout(() => this.load(), RETRY_MS);
+    }
   }
 
   async #signOn() {
