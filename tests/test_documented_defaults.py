@@ -11,11 +11,14 @@ import pytest
 
 from coordctl import services, sessions
 from coordctl.options import TIMEOUT_S_DEFAULT
+from coordinator.access.sign_on.flows import ATTEMPT_S_MAX
+from coordinator.access.sign_on.validation import LOGIN_TTL_S_MAX, LOGIN_TTL_S_MIN
 from coordinator.gateways.consul.sessions import TTL_FACTOR
 from coordinator.gateways.eureka.details import DURATION_S
 from coordinator.gateways.rest.instances import Registration
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
+from coordinator.state.sign_on.config import Config
 from coordinator.thresholds import STALE_ELECTIONS, STALE_WAIT_S
 from coordinator.tools.certs.folder import AUTHORITY_DAYS, CERTIFICATE_DAYS
 from coordinator_client import Client, HttpCheck, connect
@@ -29,6 +32,9 @@ WORDS = {
     "a year": "1 year",
     "ten years": "10 years",
     "twice": "2",
+    "an hour": "60 min",
+    "a minute": "1 min",
+    "12 hours": "720 min",
     "hourly": "60 min",
     "not cached": "0",
 }
@@ -108,6 +114,8 @@ def test_the_table_has_the_real_defaults() -> None:
             "archive_age_ms_min", "archive_versions_min"
         ),
         "the token of a login": settings("token_ttl_ms"),
+        "a login through single sign-on": [Config().login_ttl_s, LOGIN_TTL_S_MIN, LOGIN_TTL_S_MAX],
+        "a person's [sign-on](../operate/sign-on.md) at the provider": [ATTEMPT_S_MAX],
         "a certificate; an authority": [CERTIFICATE_DAYS * DAY_S, AUTHORITY_DAYS * DAY_S],
         "scheduled backups": [
             *settings("backup_interval_ms", "backup_files_min"),

@@ -179,10 +179,10 @@ An entry such as `put --lease` applies only to the command `put`. An entry such 
 # fmt: on
 
 COMMANDS = {
-    "coordctl": "audit auth cert channels config context cp del deregister diff dismiss doctor drain du edit export "
-    "flag get history import lock locks login logout ls machine maintenance member members move-leader mv proxies "
-    "publish put quota register role services session snapshot status subscribe subscribers token top txn undo "
-    "upgrade user watch webhook xds",
+    "coordctl": "access audit auth cert channels config context cp del deregister diff dismiss doctor drain du edit "
+    "export flag get history import lock locks login logout ls machine maintenance member members move-leader mv "
+    "proxies publish put quota register role services session snapshot status subscribe subscribers token top txn "
+    "undo upgrade user watch webhook xds",
     "coordinator": "agent bridge-consul bridge-eureka certs cluster export-consul export-etcd export-zookeeper "
     "force-new-cluster import-consul import-etcd import-zookeeper init inspect regain-root restore salvage serve "
     "setup systemd",

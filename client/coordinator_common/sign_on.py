@@ -1,4 +1,4 @@
-"""The names of the users that single sign-on creates, such as `sso~alice~3f9a1c2b04de` and `job~deploy~77b0e1d94a2c`."""
+"""The names of the users of single sign-on, such as `sso~alice~3f9a1c2b04de` and `job~deploy~77b0e1d94a2c`."""
 
 import re
 

@@ -67,10 +67,10 @@ class Code(enum.IntEnum):
 
     The proposing member continues with the next step, so no client sees this code.
     """
-    PASSWORD_CHANGED = 40
-    """The password that a command was to replace is no longer the user's."""
     SIGN_ON = 32
     """The command breaks a rule of single sign-on (`sign_on/rules.py`)."""
+    PASSWORD_CHANGED = 33
+    """The password that a command was to replace is no longer the user's."""
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):

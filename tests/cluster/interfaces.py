@@ -1,143 +1,203 @@
-"""Makes one request through each interface of a secured cluster, with a password or a token."""
+"""Writes keys through every interface of a cluster, and reads them as each interface's clients see them."""
 
-import queue
-import socket
-import struct
-from contextlib import closing
-from dataclasses import dataclass
-from functools import partial
-from pathlib import Path
+import base64
+import contextlib
+import itertools
+import random
+from typing import NamedTuple
 
-import grpc
 import httpx
-from kazoo.protocol import serialization as jute
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoAuthError, NodeExistsError, NoNodeError
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-from coordinator.gateways.etcd.pb.kv_pb2 import RangeRequest
-from coordinator.gateways.xds.gateway import SERVICE
-from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest
-from coordinator.gateways.xds.resources import ASSIGNMENT
-from coordinator_client.pb import auth_pb2, kv_pb2
-from coordinator_common.grpc_channel import open_channel
-from tests.cluster.secured import Secured
+from coordinator_client import connect
+from tests.cluster.harness import Cluster
 
-WAIT_S = 30
-
-
-@dataclass
-class Caller:
-    """A client with one certificate or none. Each method makes one request on a new connection."""
-
-    cluster: Secured
-    shown: tuple[Path, Path] | None
-
-    def address(self, port):
-        return self.cluster.nodes[0].addresses[port]
-
-    def connection(self, port):
-        host, _, number = self.address(port).partition(":")
-        plain = socket.create_connection((host, int(number)), WAIT_S)
-        context = self.cluster.authority.client_context(shown=self.shown)
-        with context.wrap_socket(plain, server_hostname=host) as connection:
-            return connection.makefile("rwb")
-
-    def http(
-        self, port, path, *, header="Authorization", body=None, http2=False, password="", token=""
-    ):
-        context = self.cluster.authority.client_context(shown=self.shown)
-        with httpx.Client(verify=context, http2=http2, trust_env=False, timeout=WAIT_S) as client:
-            reply = client.request(
-                "POST" if body else "GET",
-                f"https://{self.address(port)}{path}",
-                json=body,
-                headers={header: token} if token else {},
-                auth=("ann", password) if password else None,
-            )
-        assert reply.status_code in (200, 400, 401, 403, 409, 412), reply.text
-        return reply.is_success
-
-    def grpc(self, method, request, *, password="", token=""):
-        files = self.cluster.authority.file, *reversed(self.shown or ())
-        credentials = grpc.ssl_channel_credentials(*(each.read_bytes() for each in files))
-        with open_channel(self.address("client"), credentials) as channel:
-
-            def call(method, request):
-                metadata = [("token", token)] if token else []
-                unsent = queue.SimpleQueue()
-                unsent.put(request.SerializeToString())
-                if SERVICE not in method:  # An xDS stream must stay open until it is answered.
-                    unsent.put(None)
-                requests = iter(unsent.get, None)
-                try:
-                    return next(channel.stream_stream(method)(requests, WAIT_S, metadata))
-                except grpc.RpcError as error:
-                    assert error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED
-                    if error.code() is grpc.StatusCode.UNAVAILABLE:
-                        raise ConnectionError from None
-                    return None
-                finally:
-                    unsent.put(None)
-
-            if password:
-                login = auth_pb2.LoginRequest(user="ann", password=password)
-                reply = call("/coordinator.v1.Auth/Login", login)
-                token = auth_pb2.LoginResponse.FromString(reply).token if reply else "not issued"
-            return b"10.1.2.3" in (call(method, request) or b"")
-
-    def redis(self, *, password):
-        with closing(self.connection("redis")) as stream:
-            for command in [f"AUTH ann {password}"] * bool(password) + ["PUBLISH news 1"]:
-                stream.write(f"{command}\r\n".encode())
-                stream.flush()
-                if not (reply := stream.readline()):
-                    raise ConnectionError
-                if reply.startswith(b"-"):
-                    return False
-            return reply == b":0\r\n"
-
-    def zookeeper(self, *, password):
-        with closing(self.connection("zookeeper")) as stream:
-
-            def ask(request, *header):
-                message = struct.pack(f"!{len(header)}i", *header) + request.serialize()
-                stream.write(struct.pack("!i", len(message)) + message)
-                stream.flush()
-                if not (size := stream.read(4)):
-                    raise ConnectionError
-                return stream.read(int.from_bytes(size))
-
-            ask(jute.Connect(0, 0, 10_000, 0, bytes(16), False))
-            requests = [(jute.Auth(0, "digest", f"ann:{password}"), -4)] if password else []
-            requests.append((jute.GetChildren("/", None), 1))
-            return all(ask(each, id, each.type)[12:16] == bytes(4) for each, id in requests)
-
-
-def http(port, path, **options):
-    return partial(Caller.http, port=port, path=path, **options)
-
-
-def rpc(method, request):
-    return partial(Caller.grpc, method=method, request=request)
-
-
-BOTH = ("password", "token")
-INTERFACES = {
-    "gRPC": (rpc("/coordinator.v1.KV/Range", kv_pb2.RangeRequest(selector={"key": b"/a"})), BOTH),
-    "etcd": (rpc("/etcdserverpb.KV/Range", RangeRequest(key=b"/a")), BOTH),
-    "xDS": (
-        rpc(
-            f"/{SERVICE}/StreamAggregatedResources",
-            DiscoveryRequest(
-                type_url=ASSIGNMENT, resource_names=["shop"], node={"user_agent_name": "gRPC test"}
-            ),
-        ),
-        ["token"],
-    ),
-    "HTTP/1": (http("client", "/api/v1/keys/a"), BOTH),
-    "HTTP/2": (http("client", "/api/v1/keys/a", http2=True), BOTH),
-    "etcd's JSON": (http("client", "/v3/kv/range", body={"key": "L2E="}), ["token"]),
-    "Consul": (http("consul", "/v1/kv/a", header="X-Consul-Token"), ["token"]),
-    "Eureka": (http("eureka", "/eureka/apps/SHOP"), BOTH),
-    "Redis": (Caller.redis, ["password"]),
-    "ZooKeeper": (Caller.zookeeper, ["password"]),
+WAIT_S = 60
+BUSY = "/busy/"
+"""A prefix whose keys are written all the time, and which `Interfaces.view` therefore leaves out."""
+PRIVATE = [make_digest_acl("owner", "x", all=True)]
+PUBLISHED = [*PRIVATE, make_acl("world", "anyone", read=True)]
+NAMES = ("a", "b", "a/1", "a/2", "a/1/deep", "a-b", "a.b", "c d", "ü", "z/z/z")
+EUREKA = {
+    "app": "SHOP",
+    "hostName": "localhost",
+    "ipAddr": "127.0.0.1",
+    "dataCenterInfo": {"name": "MyOwn"},
+    "leaseInfo": {"durationInSecs": 3600},
 }
-"""For each interface, a function that returns whether a request is served, and the kinds of secret that it takes."""
+
+
+class Content(NamedTuple):
+    """The attributes of a key that a copy must preserve."""
+
+    value: bytes
+    flags: int | None
+    """The key's Consul flags, or None if they are unknown because Consul's clients don't see the key."""
+    acl: tuple
+
+
+class Seen(NamedTuple):
+    """A version of a key."""
+
+    content: Content
+    session: int
+    revision: int
+
+
+View = dict[str, Seen]
+
+
+class Interfaces(contextlib.ExitStack):
+    """Clients for all interfaces of a cluster.
+
+    Values that begin with `secret` are written only to private znodes. Names that begin with `hidden` are created only
+    below private znodes.
+    """
+
+    def __init__(self, cluster: Cluster, chance: random.Random) -> None:
+        super().__init__()
+        self._chance, self._numbers = chance, itertools.count()
+        self._addresses = cluster.nodes[0].addresses
+        self.client = self.enter_context(connect(cluster.endpoints, timeout_s=WAIT_S))
+        self._http = self.enter_context(httpx.Client(timeout=WAIT_S, trust_env=False))
+        self.owner = self._zookeeper([("digest", "owner:x")])
+        self._stranger = self._zookeeper([])
+        self._session = None
+        self.callback(self.end_session)
+
+    def _zookeeper(self, auth: list) -> KazooClient:
+        client = KazooClient(self._addresses["zookeeper"], WAIT_S, auth_data=auth)
+        client.start(WAIT_S)
+        self.callback(client.close)
+        self.callback(client.stop)
+        return client
+
+    def _ask(self, port: str, method: str, path: str, **options) -> httpx.Response:
+        reply = self._http.request(method, f"http://{self._addresses[port]}{path}", **options)
+        assert reply.is_success or (method, reply.status_code) == ("GET", 404), reply.text
+        return reply
+
+    # --- writing --------------------------------------------------------------------------------
+
+    def value(self, kind: bytes = b"public") -> bytes:
+        """Returns a value that no other write has."""
+        return b"%s %d%s" % (
+            kind,
+            next(self._numbers),
+            self._chance.choice((b"", b"\n", b"\xff\0")),
+        )
+
+    def register(self) -> None:
+        """Registers service instances. The tests never ask a tool to change their keys."""
+        self._ask("eureka", "POST", "/eureka/apps/SHOP", json={"instance": EUREKA})
+        self._ask("consul", "PUT", "/v1/agent/service/register", json={"Name": "db", "Port": 1})
+        self.enter_context(self.client.register("web", address="10.0.0.1", port=80, ttl_s=3600))
+
+    def put(self, key: str) -> None:
+        """Writes a key through an interface that is chosen at random from the interfaces that can reach the key."""
+        value = self.value()
+        ways = ["native", "etcd", "http", *["consul"] * 6 * key.startswith("/consul/")]
+        match self._chance.choice(ways):
+            case "native":
+                self.client.put(key, value)
+            case "etcd":
+                fields = {"key": key.encode(), "value": value}
+                body = {name: base64.b64encode(each).decode() for name, each in fields.items()}
+                self._ask("client", "POST", "/v3/kv/put", json=body)
+            case "http":
+                self._ask("client", "PUT", "/api/v1/key", params={"name": key}, content=value)
+            case "consul":
+                flags = {"flags": self._chance.choice((0, 42, 2**64 - 1))}
+                path = key.replace("/consul/", "/v1/kv/")
+                self._ask("consul", "PUT", path, params=flags, content=value)
+
+    def fill(self, prefix: str, *, sessions: bool = True) -> None:
+        """Writes a dozen keys of all kinds below a prefix."""
+        chance, path = self._chance, prefix.removeprefix("/zk")
+        for name in chance.sample(NAMES, 8):
+            if path == prefix or chance.random() < 0.3:
+                self.put(prefix + name)
+            else:
+                acl = chance.choice((PRIVATE, PUBLISHED, OPEN_ACL_UNSAFE))
+                self._create(
+                    path + name, self.value(b"secret" if acl is PRIVATE else b"public"), acl
+                )
+        if path != prefix:
+            self._create(f"{path}vault", None, PRIVATE)
+            for _ in range(3):
+                last = self._create(f"{path}vault/hidden-", self.value(), PUBLISHED, sequence=True)
+            self.owner.set(last, self.value())
+            self._create(f"{path}vault/hidden", self.value(), OPEN_ACL_UNSAFE)
+            if sessions:
+                self._create(f"{path}alive", self.value(b"secret"), PRIVATE, ephemeral=True)
+        if sessions:
+            self._session = self._session or self.client.session(ttl_s=3600).open()
+            self.client.put(f"{prefix}leased", self.value(), session=self._session)
+
+    def _create(self, path: str, value: bytes | None, acl: list, **kind: bool) -> str:
+        self.owner.sync("/")
+        self.owner.ensure_path(path.rpartition("/")[0])
+        with contextlib.suppress(NodeExistsError):
+            return self.owner.create(path, value, acl, **kind)
+        return path
+
+    def end_session(self) -> None:
+        if self._session is not None:
+            self._session.close()
+            self._session = None
+
+    # --- reading --------------------------------------------------------------------------------
+
+    def znodes(self) -> dict[str, tuple]:
+        """Returns the ACL and the stat of each znode, by its key. Some znodes have no key."""
+        self.owner.sync("/")
+        found, level = {}, ["/"]
+        while level:
+            asked = [
+                (p, self.owner.get_acls_async(p), self.owner.get_children_async(p)) for p in level
+            ]
+            level = []
+            for path, acl, children in asked:
+                found[f"/zk{path}"] = acl.get(WAIT_S)
+                level += [f"{path.rstrip('/')}/{name}" for name in children.get(WAIT_S)]
+        return found
+
+    def consul_entries(self) -> dict[str, dict]:
+        reply = self._ask("consul", "GET", "/v1/kv/?recurse&consistent")
+        return {f"/consul/{each['Key']}": each for each in reply.json()} if reply.is_success else {}
+
+    def keys(self, revision: int = 0) -> list:
+        found = self.client.range("", prefix=True, revision=revision).kvs
+        return [kv for kv in found if not kv.name.startswith((BUSY, "/system/"))]
+
+    def view(self) -> View:
+        """Returns all keys. Nobody may change them meanwhile."""
+        znodes, entries, view = self.znodes(), self.consul_entries(), {}
+        for kv in self.keys():
+            acl = znodes.get(kv.name, (OPEN_ACL_UNSAFE,))[0]
+            flags = entries.get(kv.name, {}).get("Flags")
+            content = Content(kv.value, flags, () if acl == OPEN_ACL_UNSAFE else tuple(acl))
+            view[kv.name] = Seen(content, kv.session, kv.mod_revision)
+        return view
+
+    def leaks(self, view: View) -> list[str]:
+        """Returns the keys whose secret values or hidden names are visible to a client without credentials."""
+        self._stranger.sync("/")
+        asked, found = [], []
+        for key, seen in view.items():
+            path = key.removeprefix("/zk")
+            parent, _, name = path.rpartition("/")
+            secret, hidden = seen.content.value.startswith(b"secret"), name.startswith("hidden")
+            if path == key and (secret or hidden):
+                found.append(key)
+            elif secret:
+                asked.append((key, self._stranger.get_async(path)))
+            elif hidden:
+                asked.append((key, self._stranger.get_children_async(parent)))
+        for key, answer in asked:
+            with contextlib.suppress(NoAuthError, NoNodeError):
+                answer.get(WAIT_S)
+                found.append(key)
+        return found

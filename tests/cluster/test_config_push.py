@@ -108,7 +108,7 @@ def test_a_push_from_ci_keeps_the_changes_of_other_users(tmp_path):
         # Before any push is remembered, the authors decide.
         run("ci", "put", key, "timeout: 5\n")
         run("ann", "config", "set", "shop", "timeout=60", "-p", "prod")
-        refused = push("timeout: 5\npool: 1\n", code=2)
+        refused = push("timeout: 5\npool: 1\n", "--show-values", code=2)
         assert "by ann at" in refused.stderr and "-timeout: 5\n+timeout: 60" in refused.stdout
         run("ann", "del", key)
         assert "deleted in another way, by ann" in push("timeout: 5\n", code=2).stderr

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from coordctl.commands import root as coordctl
-from tests.cluster.interfaces import INTERFACES, WAIT_S, Caller
+from tests.cluster.login_requests import INTERFACES, WAIT_S, Caller
 from tests.cluster.secured import OPTIONAL, PASSWORD, TOKEN, secured
 from tests.support.certificates import Authority
 

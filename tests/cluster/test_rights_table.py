@@ -159,7 +159,8 @@ def be_a_bridge(caller: Caller) -> None:
 
 
 TASKS: dict[str, Callable[[Caller], object]] = {
-    "run an application": lambda c: c.use(*USES),
+    "run a program": lambda c: c.use(*(each for each in USES if each not in ("flag", "setting"))),
+    "own an application": lambda c: c.use(*USES),
     "read and watch keys": lambda c: enter(c.client.watch("/shop/", prefix=True, snapshot=True)),
     "write and delete keys": lambda c: (c.use("key"), c.client.delete("/shop/price")),
     "register an instance": lambda c: c.use("registration"),

@@ -54,7 +54,7 @@ MUTATIONS = [
     Mutation(
         "errors-of-settings-reveal-no-value",
         f"{CLIENT}/typed.py",
-        "        cause = _without_values(cause, bound.value)\n",
+        "        cause = _without_values(cause, [bound.value, *opened])\n",
         "        pass\n",
         BINDING,
     ),

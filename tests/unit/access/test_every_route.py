@@ -53,7 +53,7 @@ READING = {
     *("POST /login", "POST /check/config", "POST /check/flag", "POST /flags/{key}/explain"),
     *("POST acl/templated-policy/preview/*", "POST /logout", "POST /login/job", "Follow"),
     *("POST /sign-on/browser", "POST /sign-on/browser/finish"),
-    *("POST /sign-on/device", "POST /sign-on/device/finish"),
+    *("POST /sign-on/device", "POST /sign-on/device/finish", "POST /me/password"),
 }
 WITHOUT_KEYS = ("Auth", "Cluster", "Maintenance", "Quotas", "Webhooks", "Channel", "Subscribers")
 """The gRPC services that can't name a key of the catalog. They get an empty request."""

@@ -39,7 +39,8 @@ class Desk:
         monkeypatch.setattr(module, "_matches", str.__eq__)
         self.logins = Logins(
             SimpleNamespace(
-                state=self, clock=SimpleNamespace(now_ms=lambda: time.time_ns() // 10**6)
+                state=self,
+                clock=SimpleNamespace(now_ms=lambda: time.time_ns() // 10**6, now_s=time.time),
             ),
             LIMITS,
             Timing(token_ttl_ms=1),

@@ -417,7 +417,7 @@ def add_random_rights(client, chance):
 
 
 @full
-@pytest.mark.parametrize("seed", [int(os.environ.get("SEED", "1")) * 100 + n for n in range(25)])
+@pytest.mark.parametrize("seed", [int(os.environ.get("SEED") or 1) * 100 + n for n in range(25)])
 def test_an_export_makes_any_other_cluster_the_same(seed):
     chance = random.Random(seed)
     with running() as first, running() as second:

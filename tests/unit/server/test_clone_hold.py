@@ -23,6 +23,7 @@ from tests.unit.state.workload import bundle
 DIALING = "net.outbound", "coordinator_common.dialing", "aiohttp.ClientSession"
 HARMLESS = {
     "coordinator.features.doctor",  # It connects only to the cluster's own members.
+    "coordinator.gateways.consul.acl",  # It only fetches an issuer's public keys, for a client's login.
     "coordinator.gateways.dns",  # It asks only the configured resolvers, on behalf of a client.
 }
 
