@@ -123,9 +123,9 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
         case ReplaceToken(user=user, token=token):
             return change("change token", user=user, token=token.id[:8])
         case SetSignOn(config=config):
-            given = [*config.people.groups.items()] if config.people else []
-            given += ((f"job {name}", job.roles) for name, job in config.jobs.items())
-            root = ",".join(name for name, roles in given if ROOT in roles)
+            holders = [*config.people.groups.items()] if config.people else []
+            holders += ((f"job {name}", job.roles) for name, job in config.jobs.items())
+            root = ",".join(name for name, roles in holders if ROOT in roles)
             issuer = config.people.issuer if config.people else "none"
             return change("set sign-on", issuer=issuer, root=root or "none")
         case SignOnUser(user=user):
