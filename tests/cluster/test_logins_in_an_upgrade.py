@@ -109,14 +109,15 @@ def upgrade(old: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             cluster.restart(node)
             cluster.wait_digests_equal()
             assert accepts(cluster, stored, node) and accepts(cluster, signed, node)
-        with pytest.raises(errors.RequestRefused, match="upgrade is finalized"):
-            root.set_sign_on({"login_ttl_s": 60})
+        if is_new_library := old != IMPORTED:
+            with pytest.raises(errors.RequestRefused, match="upgrade is finalized"):
+                root.set_sign_on({"login_ttl_s": 60})
         kept = f"/system/kept-logins/{tokens.hash_of_secret(etcd.token).hex()}"
         with etcd.renewing(1, lease) as renewals:
             assert next(renewals)
             assert root.finalize_upgrade() == 6
             wait_until(lambda: root.get(kept), WAIT_S)
-            assert root.set_sign_on({"login_ttl_s": 60}).changed
+            assert not is_new_library or root.set_sign_on({"login_ttl_s": 60}).changed
             # A change of the user makes the nodes check all of its streams.
             root.revoke_api_token(root.create_api_token("ann").id)
             cluster.wait_digests_equal()

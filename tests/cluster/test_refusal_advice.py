@@ -205,7 +205,8 @@ def ended_login(user):
     user.patch.setenv("COORDINATOR_ENDPOINTS", user.cluster.endpoints[0])
     user.run("coordctl login root", "coordctl put /a 1")
     client = user.enter_context(connect())
-    user.run("coordctl --user root:secret user passwd root")
+    with connect(user="root", password="secret") as other:
+        other.change_password("root", "secret")
     user.is_refused(lambda: user.enter_context(client.watch("/a", start_revision=1)).next(30))
     user.follows("root")
     assert user.repeats()

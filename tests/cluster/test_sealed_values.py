@@ -126,14 +126,14 @@ def test_a_password_and_its_key_are_rotated_and_never_stored(cluster, webhook, t
         Path("new.key").replace("shop.key")
         with cluster.connect() as client:
             expect(client.put("/config/shop/default/port", "1").revision, FIRST, SECOND, "0")
-            seal(REFUSED, "new.pub")
+            last = seal(REFUSED, "new.pub")
             faults = "/system/config/faults/"
             wait_until(lambda: len(client.range(faults, prefix=True).kvs) == 2, WAIT_S)
             expect(0, FIRST, SECOND, "1")
             Path("faults").write_text(cluster.ctl("config", "faults", "shop"))
             cluster.ctl("snapshot", "save", "backup.snapshot")
             cluster.ctl("export", "/config/", "export.json")
-        wait_until(lambda: len({*bodies}) >= 5, WAIT_S)
+        wait_until(lambda: any(json.loads(each)["revision"] >= last for each in bodies), WAIT_S)
         Path("webhook").write_bytes(b"".join(bodies))
     finally:
         for program in programs:
