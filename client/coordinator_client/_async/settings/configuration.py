@@ -156,9 +156,9 @@ class Configuration(KeySpace):
             saver,
             None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s"),
             self._reporter(keys.faults_of(application)),
-            unsealing,
             strict,
             self._reporter(keys.programs_of(application), routine=True) if report_version else None,
+            unsealing,
         )
         return self._connection.reminders.add(
             config, f"config({application!r})", "it has no settings"

@@ -44,6 +44,7 @@ from coordinator_common.validation import shown
 WORKER_NAME = "coordinator-config"
 KEY_CHECK_S = 1.0
 """How often a program that has refused a change looks whether its key file has changed."""
+_WITHOUT_KEYS = Unsealing(None, keep_sealed=False)
 
 
 @dataclass(frozen=True)
@@ -82,9 +83,9 @@ class LiveConfig[SettingsT](Opening):
         saver: ViewSaver | None,
         keep_wait_s: float | None,
         reporter: Reporter,
-        unsealing: Unsealing,
         strict: bool = False,
         version_reporter: Reporter | None = None,
+        unsealing: Unsealing = _WITHOUT_KEYS,
     ) -> None:
         """`open_watch` returns a watch of a prefix.
 
