@@ -225,6 +225,7 @@ GET /api/v1/me
 GET /api/v1/openapi.json
 GET /api/v1/purposes
 GET /api/v1/roles
+GET /api/v1/sign-on
 GET /api/v1/usage
 GET /api/v1/users
 GET /v1/acl/replication
@@ -336,14 +337,16 @@ coordctl session open --ttl 600
 """Commands that may read before they write. They succeed in this order, and nothing is denied."""
 
 OTHER_COMMANDS = """
-access apply, access export,
+access apply, access export, config keygen, config reseal, config run,
 auth disable, auth enable, cert revoke, config rollback, config schema, context delete, context list, context set,
 context use, dismiss, edit, lock, locks, login, logout, member add, member promote, member remove, member replace,
 member update-address, move-leader, quota delete, quota set, register, role add, role delete, role grant, role revoke,
 session close, token create, token revoke, txn, undo, upgrade finalize, user add, user delete, user grant, user passwd,
 user revoke, webhook add, webhook move, webhook pause, webhook remove, webhook resume, webhook test, xds bootstrap
 """
-"""The commands that show no data of the cluster, and `locks`, which only prints `GET /api/v1/locks`."""
+"""The commands that show no data of the cluster, and three that read as others do: `locks` only prints
+`GET /api/v1/locks`, and `config reseal` and `config run` read the ranges of `config show`.
+"""
 
 OTHER_METHODS = """
 AddRole AddUser AuthDisable AuthEnable Authenticate Campaign Change ChangePassword Close Compact Create CreateToken

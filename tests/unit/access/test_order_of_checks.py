@@ -23,6 +23,7 @@ pytestmark = pytest.mark.ci
 
 KEYS_IN_THE_BODY = {"/txn", "/copy", "/restore", "/sessions", "/webhooks", "/webhooks/{id}"}
 """For these routes, only the body says which rights are needed."""
+FOR_EVERY_USER = "/me/password"
 LARGE = b"{" + b" " * ANONYMOUS_SIZE_BYTES_MAX + b"}"
 
 
@@ -51,7 +52,7 @@ async def test_no_endpoint_parses_a_body_of_a_caller_without_rights(gated: Gated
         for body in (b"{broken", None):
             assert (await ask("", each.method, path, body))[0] == 401, path
         status, _ = await ask("eve", each.method, path, b"{broken")
-        assert status == (400 if each.path in KEYS_IN_THE_BODY else 403), path
+        assert status == (400 if each.path in {*KEYS_IN_THE_BODY, FOR_EVERY_USER} else 403), path
     assert gated.node.consensus_status.commit_index == index
 
 
