@@ -163,7 +163,7 @@ def test_the_pods_of_the_manifest(podman, tmp_path):
 
 
 def test_the_compose_file_with_the_commands_of_the_manual(podman, tmp_path):
-    up, status, copy, renew = re.findall(r"^\| `docker compose (.+?)`", PAGE.read_text(), re.M)
+    up, status, passwd, copy, renew = re.findall(r"^\| `docker compose (.+?)`", PAGE.read_text(), re.M)
     containers = {name: f"coordinator-{name}-1" for name in ("n1", "n2", "n3")}
 
     def compose(arguments):
@@ -191,6 +191,11 @@ def test_the_compose_file_with_the_commands_of_the_manual(podman, tmp_path):
         for port in (2379, 2389, 2399):
             get = f"coordctl --context admin/ --endpoints 127.0.0.1:{port} --timeout 60 get {KEY}"
             assert podman.run(get, tmp_path) == "color: blue\n"
+
+        (tmp_path / "password").write_text("correct horse")
+        compose(f"{passwd} --password-file - <password")
+        login = "--cacert admin/ca.pem --endpoints 127.0.0.1:2379 --user 'root:correct horse'"
+        assert podman.run(f"coordctl {login} --timeout 60 get {KEY}", tmp_path) == "color: blue\n"
 
         assert compose(renew).count("valid until") == 4
         for container in containers.values():
