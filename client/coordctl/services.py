@@ -351,8 +351,8 @@ def show_registered(instance: Instance) -> None:
 def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
-    The list of services begins with those that are dead or down. A service is dead if it has lost all its instances
-    through failures. It is down if none of its instances is healthy and some are in the state critical.
+    The list of services begins with those that have no healthy instance. A service is dead if it has lost all its
+    instances through failures, down if some are in the state critical, and otherwise unavailable.
 
     The notes of instances and checks that are not passing, such as the error of a check or the reason for a drain,
     follow the table on standard error. So does the maintenance of an instance that is absent.
@@ -377,7 +377,7 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
 
 
 def failed_services(client: Client) -> pb.ListDeadServicesResponse:
-    """Returns the services that are dead or down."""
+    """Returns the services that are dead, down or unavailable."""
     return ask(client, LIST_DEAD, pb.ListDeadServicesRequest())
 
 
@@ -404,11 +404,14 @@ def list_services(client: Client) -> None:
         columns = ("name", "instances", "passing")
         shown = [dict(zip(columns, row, strict=True)) for row in counted]
         dead = list(map(death_json, failed.dead))
-        printer.json({"services": shown, "dead": dead, "down": list(failed.down)})
+        lists = {"down": list(failed.down), "unavailable": list(failed.unavailable)}
+        printer.json({"services": shown, "dead": dead} | lists)
         return
     names = service_names(client)
     problems = {each.name: death_text(each) for each in failed.dead}
-    problems |= dict.fromkeys(failed.down, "down")
+    problems |= dict.fromkeys(failed.down, "down") | dict.fromkeys(
+        failed.unavailable, "unavailable"
+    )
     counted.sort(key=lambda row: names[row[0]].lower())
     rows = dict.fromkeys(problems, (0, 0)) | {row[0]: row[1:] for row in counted}
     titles = ("service", "instances", "passing", "problem")[: 4 if problems else 3]

@@ -164,7 +164,13 @@ class UserCatalog:
 
     def down(self) -> list[str]:
         """Returns the first `RECORDS_MAX` services of `Catalog.down` that the user may see."""
-        names = self._catalog.down()
+        return self._first_shown(self._catalog.down())
+
+    def unavailable(self) -> list[str]:
+        """Returns the first `RECORDS_MAX` services of `Catalog.unavailable` that the user may see."""
+        return self._first_shown(self._catalog.unavailable())
+
+    def _first_shown(self, names: list[str]) -> list[str]:
         return (names if self.shows(EVERY) else self.among(names))[:RECORDS_MAX]
 
     def lacks_to_operate(self, service: str) -> Need | None:

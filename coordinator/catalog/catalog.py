@@ -197,6 +197,10 @@ class Catalog:
         """Returns the services that have a critical instance and no healthy one, ascending."""
         return sorted(self._index.down)
 
+    def unavailable(self) -> list[str]:
+        """Returns the services that have instances, but neither a healthy nor a critical one, ascending."""
+        return sorted(self._index.unavailable)
+
     def failed(self) -> tuple[FailedService, ...]:
         """Returns the services that have died last, and those that have been down for longest."""
         return self.describe_failed(self.dead().all(), self._index.down)

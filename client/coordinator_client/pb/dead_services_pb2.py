@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from coordinator_client.pb import common_pb2 as coordinator__client_dot_pb_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)coordinator_client/pb/dead_services.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"K\n\x0b\x44\x65\x61\x64Service\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12\r\n\x05\x63\x61use\x18\x03 \x01(\t\x12\x0e\n\x06\x66\x61iled\x18\x04 \x01(\x03\"\x19\n\x17ListDeadServicesRequest\"\x83\x01\n\x18ListDeadServicesResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12)\n\x04\x64\x65\x61\x64\x18\x02 \x03(\x0b\x32\x1b.coordinator.v1.DeadService\x12\x0c\n\x04\x64own\x18\x03 \x03(\t\"(\n\x15\x44ismissServiceRequest\x12\x0f\n\x07service\x18\x01 \x01(\t\"[\n\x16\x44ismissServiceResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x11\n\tdismissed\x18\x02 \x01(\x08\x32\xc3\x01\n\x0c\x44\x65\x61\x64Services\x12Y\n\x04List\x12\'.coordinator.v1.ListDeadServicesRequest\x1a(.coordinator.v1.ListDeadServicesResponse\x12X\n\x07\x44ismiss\x12%.coordinator.v1.DismissServiceRequest\x1a&.coordinator.v1.DismissServiceResponseBC\n\x0e\x63oordinator.v1B\x11\x44\x65\x61\x64ServicesProtoP\x01Z\x1c\x63oordinator/v1;coordinatorv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)coordinator_client/pb/dead_services.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"K\n\x0b\x44\x65\x61\x64Service\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12\r\n\x05\x63\x61use\x18\x03 \x01(\t\x12\x0e\n\x06\x66\x61iled\x18\x04 \x01(\x03\"\x19\n\x17ListDeadServicesRequest\"\x98\x01\n\x18ListDeadServicesResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12)\n\x04\x64\x65\x61\x64\x18\x02 \x03(\x0b\x32\x1b.coordinator.v1.DeadService\x12\x0c\n\x04\x64own\x18\x03 \x03(\t\x12\x13\n\x0bunavailable\x18\x04 \x03(\t\"(\n\x15\x44ismissServiceRequest\x12\x0f\n\x07service\x18\x01 \x01(\t\"[\n\x16\x44ismissServiceResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x11\n\tdismissed\x18\x02 \x01(\x08\x32\xc3\x01\n\x0c\x44\x65\x61\x64Services\x12Y\n\x04List\x12\'.coordinator.v1.ListDeadServicesRequest\x1a(.coordinator.v1.ListDeadServicesResponse\x12X\n\x07\x44ismiss\x12%.coordinator.v1.DismissServiceRequest\x1a&.coordinator.v1.DismissServiceResponseBC\n\x0e\x63oordinator.v1B\x11\x44\x65\x61\x64ServicesProtoP\x01Z\x1c\x63oordinator/v1;coordinatorv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,11 +38,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTDEADSERVICESREQUEST']._serialized_start=174
   _globals['_LISTDEADSERVICESREQUEST']._serialized_end=199
   _globals['_LISTDEADSERVICESRESPONSE']._serialized_start=202
-  _globals['_LISTDEADSERVICESRESPONSE']._serialized_end=333
-  _globals['_DISMISSSERVICEREQUEST']._serialized_start=335
-  _globals['_DISMISSSERVICEREQUEST']._serialized_end=375
-  _globals['_DISMISSSERVICERESPONSE']._serialized_start=377
-  _globals['_DISMISSSERVICERESPONSE']._serialized_end=468
-  _globals['_DEADSERVICES']._serialized_start=471
-  _globals['_DEADSERVICES']._serialized_end=666
+  _globals['_LISTDEADSERVICESRESPONSE']._serialized_end=354
+  _globals['_DISMISSSERVICEREQUEST']._serialized_start=356
+  _globals['_DISMISSSERVICEREQUEST']._serialized_end=396
+  _globals['_DISMISSSERVICERESPONSE']._serialized_start=398
+  _globals['_DISMISSSERVICERESPONSE']._serialized_end=489
+  _globals['_DEADSERVICES']._serialized_start=492
+  _globals['_DEADSERVICES']._serialized_end=687
 # @@protoc_insertion_point(module_scope)

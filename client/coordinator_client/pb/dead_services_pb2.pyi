@@ -24,14 +24,16 @@ class ListDeadServicesRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ListDeadServicesResponse(_message.Message):
-    __slots__ = ("header", "dead", "down")
+    __slots__ = ("header", "dead", "down", "unavailable")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     DOWN_FIELD_NUMBER: _ClassVar[int]
+    UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     dead: _containers.RepeatedCompositeFieldContainer[DeadService]
     down: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., dead: _Optional[_Iterable[_Union[DeadService, _Mapping]]] = ..., down: _Optional[_Iterable[str]] = ...) -> None: ...
+    unavailable: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., dead: _Optional[_Iterable[_Union[DeadService, _Mapping]]] = ..., down: _Optional[_Iterable[str]] = ..., unavailable: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DismissServiceRequest(_message.Message):
     __slots__ = ("service",)

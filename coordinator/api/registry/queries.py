@@ -78,7 +78,7 @@ class RegistryQueries:
         )
         response = ListResponse(revision=page.revision, next_page_token=page.next)
         response.partial = not self._catalog.shows(EVERY)
-        for name, instances, healthy, _ in page.items:
+        for name, instances, healthy, *_ in page.items:
             response.services.add(name=name, instances=instances, healthy=healthy)
         names = [each.name for each in page.items]
         names += [] if request.page_token else self._catalog.gone()

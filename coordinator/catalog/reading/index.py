@@ -5,6 +5,7 @@ a service may list *proxies*, such as load balancers, which callers use in place
 """
 
 from bisect import bisect_left, insort
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from operator import attrgetter
@@ -26,6 +27,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.catalog.reading.audience import CALLERS
 from coordinator.catalog.reading.departures import Departures
+from coordinator.catalog.reading.overall_health import overall_health
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
 from coordinator.state.model import Event, KeyValue
 from coordinator_common.services.service_rules import service_of_foreign_key
@@ -53,16 +55,14 @@ class _Service:
     """A cached copy of `order`; None if no copy was made since the last change."""
     spares: int = 0
     """The number of *spare* instances, which have lost their sessions but are kept as a last resort for callers."""
-    healthy: int = 0
-    critical: int = 0
+    statuses: Counter[str] = field(default_factory=Counter)
     settings: ServiceSettings = NO_SETTINGS
     revision: int = 0
 
     def count(self, instance: Instance, step: int) -> None:
         """Adds an instance to the counts if `step` is 1, or removes it from them if `step` is -1."""
         self.spares += step * instance.spare
-        self.healthy += step * instance.healthy
-        self.critical += step * (instance.state.status == "critical")
+        self.statuses[instance.state.status] += step
 
     @property
     def present(self) -> bool:
@@ -101,6 +101,8 @@ class Index:
         """The revision at which a definition or settings were last written or deleted."""
         self.down: dict[str, float] = {}
         """Services with a critical instance and no healthy one, each with the monotonic time at which that began."""
+        self.unavailable: set[str] = set()
+        """Services that have instances, but neither a healthy nor a critical one."""
         self.foreign: dict[str, dict[bytes, None]] = {}
         """For each service, existing or not, the keys below its prefix that don't fit the catalog's layout."""
         # The lambda must not refer to `self`, because that would make a reference cycle.
@@ -328,7 +330,12 @@ class Index:
 
     def _update_names(self, name: str, service: _Service) -> None:
         """Updates the lists of service names after a service has changed. Forgets the service if it has no key left."""
-        if service.critical and not service.healthy and name != NODES:
+        health = None if name == NODES else overall_health(service.statuses)
+        if health == "unavailable":
+            self.unavailable.add(name)
+        else:
+            self.unavailable.discard(name)
+        if health == "down":
             self.down.setdefault(name, monotonic())
         else:
             self.down.pop(name, None)

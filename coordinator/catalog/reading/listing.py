@@ -4,6 +4,7 @@ Call `catch_up` before listing, so that the catalog is as fresh as the request d
 """
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import batched, chain, groupby
@@ -14,12 +15,14 @@ from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.audience import BALANCERS, Audience
 from coordinator.catalog.reading.endpoints import is_last_resort
+from coordinator.catalog.reading.overall_health import ServiceHealth, overall_health
 from coordinator.catalog.reading.subscriptions import Change, Step, Surroundings
 from coordinator.errors import invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.requests import ITEM_OVERHEAD_BYTES, fit
 from coordinator.state.model import Cause
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.services.service_rules import HEALTHY
 
 PAGE_LENGTH_MAX = 1_000
 """The largest number of services or instances in one reply."""
@@ -150,12 +153,13 @@ def _seen_within(
 
 
 class Summary(NamedTuple):
-    """A service's name, with the numbers of its instances: in total, healthy, and with the status `warning`."""
+    """A service's name and health, with the numbers of its instances: in total, healthy, and `warning`."""
 
     name: str
     instances: int
     healthy: int
     warning: int
+    health: ServiceHealth
 
 
 @dataclass(frozen=True)
@@ -192,12 +196,12 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
     found = [(name, catalog.service(name)) for name in wanted]
     summaries, slicer = [], TimeSlicer(node.user)
     for name, instances in found:
-        healthy = warning = 0
+        statuses = Counter[str]()
         for part in slices(instances):
-            healthy += sum(instance.healthy for instance in part)
-            warning += sum(instance.state.status == "warning" for instance in part)
+            statuses.update(instance.state.status for instance in part)
             await slicer.step()
-        summaries.append(Summary(name, len(instances), healthy, warning))
+        healthy, health = sum(statuses[each] for each in HEALTHY), overall_health(statuses)
+        summaries.append(Summary(name, len(instances), healthy, statuses["warning"], health))
     return Page(revision, summaries, wanted[-1] if start + len(wanted) < len(names) else "")
 
 

@@ -46,7 +46,7 @@ class DeadService(Struct, kw_only=True):
 
 
 class DeadServiceList(Struct, kw_only=True):
-    """The services that have failed."""
+    """The services that have no healthy instance."""
 
     dead: Annotated[
         list[DeadService],
@@ -59,6 +59,13 @@ class DeadServiceList(Struct, kw_only=True):
         Meta(
             description="The services that have instances in the state `critical`, and no healthy instance. Only the "
             "first 1000 by name are listed."
+        ),
+    ]
+    unavailable: Annotated[
+        list[str],
+        Meta(
+            description="The services that have instances, but neither a healthy nor a `critical` one, as when all "
+            "are draining or starting. Only the first 1000 by name are listed."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET
@@ -93,15 +100,14 @@ class DeadServiceApi:
         )
 
     async def list_dead_services(self, call: HttpCall) -> DeadServiceList:
-        """Returns the services that are dead or down.
+        """Returns the services that are dead, down or unavailable.
 
-        A dead service has lost all its instances through failures. A service is down if it has critical instances and
-        no healthy instance. Only services that the caller may discover are included.
+        Only services that the caller may discover are included.
         """
         call.node.require_user()
         await catch_up(call)
         catalog, slicer = call.caller.catalog, TimeSlicer(call.node.user)
-        found = DeadServiceList(dead=[], down=catalog.down())
+        found = DeadServiceList(dead=[], down=catalog.down(), unavailable=catalog.unavailable())
         for name, death in catalog.dead().items():
             found.dead.append(
                 DeadService(
@@ -114,7 +120,7 @@ class DeadServiceApi:
                 )
             )
             await slicer.step()
-        names = (*(each.name for each in found.dead), *found.down)
+        names = (*(each.name for each in found.dead), *found.down, *found.unavailable)
         found.display_names = await display_names(call, names)
         return found
 

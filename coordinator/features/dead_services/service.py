@@ -15,7 +15,9 @@ def service_for(user: User, recorder: Recorder) -> Service:
     async def list_all(call: Call, _: pb.ListDeadServicesRequest) -> pb.ListDeadServicesResponse:
         node.require_user()
         await listing.catch_up(node, catalog, deadline_of(call, node.timing), local=False)
-        reply = pb.ListDeadServicesResponse(header=render.header(node), down=catalog.down())
+        reply = pb.ListDeadServicesResponse(
+            header=render.header(node), down=catalog.down(), unavailable=catalog.unavailable()
+        )
         for name, death in catalog.dead().items():
             reply.dead.add(name=name, time_ms=death.time_ms, cause=death.cause, failed=death.failed)
         return reply

@@ -9,6 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from coordinator.catalog.instances import Instance
+from coordinator.catalog.reading.overall_health import overall_health
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines
 from coordinator.gateways.rest.instance_details import interface_of
@@ -31,7 +32,9 @@ VALUES_IN_ROW = 8
 VALUE_LENGTH_MAX = 128
 """The maximum length of a tag in a row. Longer tags are left out of the row's counts of instances per tag."""
 
-Health = Literal["dead", "down", "degraded", "reduced", "drained", "empty", "healthy"]
+Health = Literal[
+    "dead", "down", "unavailable", "degraded", "reduced", "drained", "empty", "healthy"
+]
 """The possible values of a row's health, the most urgent first."""
 _HEALTHS = get_args(Health)
 
@@ -195,16 +198,10 @@ _ORDERS: dict[str, Callable[[_Entry], tuple[Any, ...]]] = {
 
 
 def _health(states: Counter[str], *, of_machine: bool) -> Health:
-    count = states.total()
-    if not count:
-        return "drained" if of_machine else "empty"  # Only its drain lists an empty machine.
-    if of_machine and count == sum(states[status] for status in OPERATORS_STATUSES):
+    # This includes a machine without instances, because only its drain lists it.
+    if of_machine and states.total() == sum(states[status] for status in OPERATORS_STATUSES):
         return "drained"
-    if not states["passing"] + states["warning"]:
-        return "down"
-    if states["critical"] + states["unknown"] + states["warning"]:
-        return "degraded"
-    return "healthy" if states["passing"] == count else "reduced"
+    return overall_health(states)
 
 
 class Tables:

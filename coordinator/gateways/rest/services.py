@@ -19,6 +19,7 @@ from coordinator.catalog.encoding import (
 )
 from coordinator.catalog.reading import listing, past
 from coordinator.catalog.reading.audience import BALANCERS, Audience
+from coordinator.catalog.reading.overall_health import ServiceHealth
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines, states
 from coordinator.gateways.consul.services.records import own_of
@@ -95,6 +96,7 @@ class Summary(Struct, kw_only=True):
             description="The number of instances in the state `warning`. They also count as healthy."
         ),
     ]
+    health: Annotated[ServiceHealth, Meta(description="The overall health of the instances.")]
 
 
 class Services(Struct, kw_only=True):

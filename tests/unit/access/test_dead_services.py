@@ -90,7 +90,40 @@ async def test_a_failing_service_of_consul_is_down_until_it_is_deregistered():
     async with sharing() as teams:
         service = {"Name": "shop", "Check": {"TTL": "1h"}}
         await teams.do("shop", "PUT", "/v1/agent/service/register", service)
-        assert await teams.read(DEAD) == {"dead": [], "down": ["shop"]}
+        assert await teams.read(DEAD) == {"dead": [], "down": ["shop"], "unavailable": []}
         assert (await teams.do("agent", "GET", DEAD)).json["down"] == []
         await teams.do("shop", "PUT", "/v1/agent/service/deregister/shop")
-        assert await teams.read(DEAD) == {"dead": [], "down": []}
+        assert await teams.read(DEAD) == {"dead": [], "down": [], "unavailable": []}
+
+
+@pytest.mark.parametrize(
+    ("states", "health"),
+    [
+        ("starting", "unavailable"),
+        ("draining maintenance starting", "unavailable"),
+        ("draining critical", "down"),
+        ("critical up", "degraded"),
+        ("starting up", "reduced"),
+    ],
+)
+async def test_all_interfaces_agree_on_the_health_of_a_service(states, health):
+    async with sharing() as teams:
+        for id, state in enumerate(states.split()):
+            body = {"address": HERE, "port": 80, "state": state, "ttl_s": 600}
+            await teams.do("shop", "PUT", f"/api/v1/services/shop/{id}", body)
+        for path, field in (
+            ("services", "services"),
+            ("overview/services", "rows"),
+            ("machines", "rows"),
+        ):
+            assert [each["health"] for each in (await teams.read(f"/api/v1/{path}"))[field]] == [
+                health
+            ]
+        lists = await teams.read(DEAD)
+        assert lists == {
+            word: ["shop"] * (word == health) for word in ("dead", "down", "unavailable")
+        }
+        assert not any((await teams.do("agent", "GET", DEAD)).json.values())
+        metrics = (await teams.do("root", "GET", "/metrics")).body.decode()
+        assert ("coordinator_service_down{" in metrics) == (health == "down")
+        assert bool(teams.catalog.failed()) == (health == "down")

@@ -61,6 +61,7 @@ class Scene:
                 await catalog.reach(self.node.state.revision, soon())
             assert fresh.dead().all() == self.catalog.dead().all()
             assert fresh.down() == self.catalog.down()
+            assert fresh.unavailable() == self.catalog.unavailable()
             return fresh.dead().all()
         finally:
             running.cancel()
@@ -95,12 +96,13 @@ async def test_the_rule(scene, causes, status, expected):
     for id in range(len(causes)):
         await scene.add("web", str(id), status)
     assert scene.catalog.down() == ["web"] * (status == "critical")
+    assert scene.catalog.unavailable() == ["web"] * (status in ("draining", "maintenance"))
     for id, cause in enumerate(causes):
         assert not await scene.dead()
         await scene.remove("web", cause, str(id))
     death = (await scene.dead()).get("web")
     assert (death and (death.cause, death.failed)) == expected
-    assert not scene.catalog.down()
+    assert not scene.catalog.down() + scene.catalog.unavailable()
     assert await scene.record() == bool(expected)
 
 

@@ -38,13 +38,14 @@ def key_of(instance: Instance) -> bytes:
 
 def test_failed_services_come_first(coordctl: Coordctl, monkeypatch) -> None:
     dead = {"name": "pay", "time_ms": 1000, "cause": "connection_lost", "failed": 2}
-    reply = services.pb.ListDeadServicesResponse(dead=[dead], down=["web"])
+    reply = services.pb.ListDeadServicesResponse(dead=[dead], down=["web"], unavailable=["new"])
     monkeypatch.setattr(services, "ask", lambda *_: reply)
     coordctl.client.answers |= {"services": ("api", "web"), "instances": ()}
     text = "dead since 1970-01-01T00:00:01.000Z: 2 failed, connection-lost"
     lines = [" ".join(line.split()) for line in coordctl.run("services").stdout.splitlines()]
-    assert lines[1:] == [f"pay 0 0 {text}", "web 0 0 down", "api 0 0"]
+    assert lines[1:] == [f"pay 0 0 {text}", "web 0 0 down", "new 0 0 unavailable", "api 0 0"]
     assert coordctl.json("services")["dead"][0]["cause"] == "connection-lost"
+    assert coordctl.json("services")["unavailable"] == ["new"]
     assert text in coordctl.run("services", "Pay", code=3).stderr
 
 

@@ -33,7 +33,7 @@ async def test_register_keep_alive_drain_and_deregister(rest: Rest) -> None:
     (found,) = (await service(rest))["instances"]
     assert (found["state"], found["note"], found["healthy"]) == ("draining", "update", False)
     assert (await rest.get("/services")).json["services"] == [
-        {"name": "web", "instances": 1, "healthy": 0, "warning": 0}
+        {"name": "web", "instances": 1, "healthy": 0, "warning": 0, "health": "unavailable"}
     ]
     gone = await rest.ask("DELETE", "/services/web/1")
     after = await service(rest)
@@ -210,7 +210,13 @@ async def test_overview_and_the_filters_by_state_and_text(rest: Rest) -> None:
         fields = {"state": state, "zone": zone, "tags": ["all", id, id]}
         await rest.put(f"/services/web/{id}", WEB | fields)
     (summary,) = (await rest.get("/services")).json["services"]
-    assert summary == {"name": "web", "instances": 3, "healthy": 2, "warning": 1}
+    assert summary == {
+        "name": "web",
+        "instances": 3,
+        "healthy": 2,
+        "warning": 1,
+        "health": "degraded",
+    }
     found = (await rest.get("/services/web?overview=true&zone=a&limit=1")).json
     assert found["overview"] == {
         "matching": 2,
