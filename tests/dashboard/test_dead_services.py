@@ -23,7 +23,7 @@ RED = "rgb(189, 47, 38)"
 
 def find_red(page, health):
     """Waits until payments, and nothing else, is shown as failed."""
-    item = page.get_by_role("list", name="Failed services").get_by_role("listitem")
+    item = page.get_by_role("list", name="without a healthy instance").get_by_role("listitem")
     badge = item.filter(has_text="payments").get_by_text(health, exact=True)
     badge.wait_for(timeout=60_000)
     assert badge.evaluate("(each) => getComputedStyle(each).backgroundColor") == RED

@@ -1,7 +1,21 @@
-/** Buttons that change data. They are hidden or disabled when the change could not succeed. */
+/** Buttons that change data. They are hidden or disabled when the change could not succeed, and act once. */
 
 import { h } from "./lib/dom.js";
 import { hindrance } from "./server/connection.js";
+
+// The second click of a double click would repeat a change, or press the button that the first click has put there.
+// Buttons that only change the view, such as those that turn pages, may be clicked as fast as the user likes.
+window.addEventListener(
+  "click",
+  (event) => {
+    const button = /** @type {Element} */ (event.target).closest("button");
+    if (event.detail < 2 || !button) return;
+    if (button.type === "button" && !button.matches("[data-changes], .primary, .danger")) return;
+    event.preventDefault();
+    event.stopPropagation();
+  },
+  { capture: true },
+);
 
 /**
  * Returns a button that changes data, or null unless `allowed`. It is disabled while the node is stale or unreachable.

@@ -110,8 +110,8 @@ export class Chart {
             h("path", { class: "cursor", d: `M${x(this.chosen.time).toFixed(1)} 0V${HEIGHT}` }),
         ),
         h("span", { class: "top" }, this.format(top)),
-        h("span", { class: "from" }, "5 min ago"),
-        h("span", { class: "to" }, "now"),
+        h("span", { class: "from" }, clock(new Date(end - SPAN_MS))),
+        h("span", { class: "to" }, clock(new Date(end))),
       ),
     );
   }

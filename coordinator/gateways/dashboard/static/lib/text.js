@@ -168,14 +168,26 @@ export function when(time) {
   return h("time", { datetime: time, title: `${day(date)} ${clock(date)}` }, text);
 }
 
+/** @param {string} time */
+const ageOf = (time) => `${duration((Date.now() - Date.parse(time)) / 1000)} ago`;
+
+// All ages advance here, because a view redraws only when its data changes.
+setInterval(() => {
+  for (const element of document.querySelectorAll("time.age")) {
+    const text = ageOf(/** @type {HTMLTimeElement} */ (element).dateTime);
+    if (element.textContent !== text) element.textContent = text;
+  }
+}, 1000);
+
 /**
- * Returns how long ago something happened.
+ * Returns how long ago something happened. The text keeps itself up to date.
  *
  * @param {string | undefined} time
  */
 export function ago(time) {
   if (!time) return h("span", { class: "quiet" }, "unknown");
   const date = new Date(time);
-  const text = `${duration((Date.now() - date.getTime()) / 1000)} ago`;
-  return h("time", { datetime: time, title: `${day(date)} ${clock(date)}` }, text);
+  const title = `${day(date)} ${clock(date)}`;
+  // Without `aria-live: off`, screen readers would repeat a warning whenever an age in it changes.
+  return h("time", { class: "age", datetime: time, title, "aria-live": "off" }, () => ageOf(time));
 }

@@ -70,31 +70,30 @@ class ConnectionState extends Observable {
     const timeout = AbortSignal.timeout(CHECK_MS_MAX);
     try {
       this.#take(await read("/cluster", {}, timeout));
-      this.interrupt(this, "");
     } catch (error) {
       // A node that refuses the request still responds.
       const { status = 0 } = /** @type {import("./api.js").Failure} */ (error);
       if (timeout.aborted && (await respondsBesideQueue())) {
         if (this.value.state === "lost") this.set({ ...this.value, state: "connecting" });
-        this.interrupt(this, QUEUED);
+        this.set({ ...this.value, interruption: QUEUED });
       } else if (status === 0 || status >= 500) {
         this.#reportLostSoon();
-      } else if (!this.value.refused) {
-        this.set({ ...this.value, refused: true });
+      } else {
+        this.set({ ...this.value, refused: true, interruption: this.#interruption });
       }
     }
     if (this.value.state === "stale" || this.value.state === "lost") this.#search();
   }
 
   #take(cluster) {
+    // The lost connection explains why the streams failed, so forget their errors.
+    if (this.lostTimer || this.value.state === "lost") this.interrupted.clear();
     clearTimeout(this.lostTimer);
     this.lostTimer = 0;
     const { outage } = cluster;
     const ageS = outage ? outage.age_s : 0;
     const state = outage ? "stale" : "live";
     const same = state === this.value.state;
-    // The lost connection explains why the streams failed, so forget their errors.
-    if (this.value.state === "lost") this.interrupted.clear();
     const since = ageS === null ? null : new Date(Date.now() - ageS * 1000);
     this.set({
       ...this.value,
@@ -105,7 +104,7 @@ class ConnectionState extends Observable {
       cluster,
       down: this.#findDown(cluster.members),
       refused: false,
-      interruption: this.interrupted.size ? this.value.interruption : "",
+      interruption: this.#interruption,
       reachable: same ? this.value.reachable : [],
     });
   }
@@ -133,14 +132,22 @@ class ConnectionState extends Observable {
 
   /**
    * Records why a stream is interrupted. An empty `reason` means that the stream works again or was closed.
+   * A reason is shown only after the node's next response, because the node itself may be gone.
    * @param {unknown} stream
    * @param {string} reason
    */
   interrupt(stream, reason) {
     if (reason) this.interrupted.set(stream, reason);
     else this.interrupted.delete(stream);
-    const [interruption = ""] = this.interrupted.values();
-    if (interruption !== this.value.interruption) this.set({ ...this.value, interruption });
+    const { interruption } = this.value;
+    if (interruption && interruption !== QUEUED && !this.interrupted.size) {
+      this.set({ ...this.value, interruption: "" });
+    }
+  }
+
+  get #interruption() {
+    const [first = ""] = this.interrupted.values();
+    return first;
   }
 
   #reportLostSoon() {
@@ -203,6 +210,10 @@ async function isReachable(address) {
 }
 
 export const connection = new ConnectionState();
+
+/** Returns the text that stands in for data that has not arrived. */
+export const loading = () =>
+  connection.value.state === "lost" ? "This is not known until the node responds." : "Loading …";
 
 /** Returns why nothing can be changed at the moment, or an empty string if changes are possible. */
 export const hindrance = () =>

@@ -1,5 +1,6 @@
 /**
- * Shows the services that are dead or down, with the cause, the affected callers, and a button to dismiss dead ones.
+ * Shows the services that are dead, down or unavailable, with the cause, the affected callers, and a button to dismiss
+ * dead ones.
  */
 
 import { confirmChange, outdated } from "../confirm.js";
@@ -22,21 +23,25 @@ const SHOWN_MAX = 5;
 /** How many further services are only named. */
 const NAMED_MAX = 15;
 const CALLERS_MAX = 6;
+/** How many services of each health the node sends. */
+const LISTED_MAX = 1000;
 
 /**
- * Reads the dead and down services. In the result, `failed` maps names to services with their `health`, dead services
- * first. See `secondary` for `missing`.
+ * Reads the services without a healthy instance. In the result, `failed` maps names to services with their `health`,
+ * the worst first. See `secondary` for `missing`.
  */
 export async function readFailed() {
   const {
     dead = [],
     down = [],
+    unavailable = [],
     missing,
   } = await secondary("The list of dead services", read("/dead-services"));
   /** @type {Map<string, any>} */
   const failed = new Map([
     ...dead.map((each) => [each.name, { ...each, health: "dead" }]),
     ...down.map((name) => [name, { name, health: "down" }]),
+    ...unavailable.map((name) => [name, { name, health: "unavailable" }]),
   ]);
   return { failed, missing };
 }
@@ -44,8 +49,11 @@ export async function readFailed() {
 /** Returns the name of the caller in a dependency. The name contains a space unless the caller is a service. */
 export const callerOf = ({ caller, user }) => caller || (user ? `user ${user}` : "other programs");
 
+export const FAILED_TITLE = "Services without a healthy instance";
+
 function reasonOf(service) {
-  if (service.health === "down") return " has no healthy instance.";
+  if (service.health === "down") return " has critical instances, and no healthy one.";
+  if (service.health === "unavailable") return " has only instances that are starting or out of service.";
   const which = service.failed > 1 ? `${number(service.failed)} failed; the last one` : "One";
   return [" lost all its instances ", ago(service.time), `. ${which} ${causeOf(service)}.`];
 }
@@ -97,20 +105,22 @@ export class FailedServices {
   /** Returns a list of up to `SHOWN_MAX` failed services, and a line for the others. */
   panel() {
     const more = [...this.all.keys()].slice(SHOWN_MAX);
+    const worstOfMore = this.all.get(more[0])?.health;
     const named = more.slice(0, NAMED_MAX).map(serviceName).join(", ");
     return (
       this.all.size > 0 &&
       h(
         "ul",
-        { key: "failed", class: "failed-services", "aria-label": "Failed services" },
+        { key: "failed", class: "failed-services", "aria-label": FAILED_TITLE },
         [...this.all.values()].slice(0, SHOWN_MAX).map((each) => this.#item(each)),
         more.length > 0 &&
           h(
             "li",
-            null,
+            { class: worstOfMore },
             h(
               "p",
               null,
+              this.all.size >= LISTED_MAX && "At least ",
               h("a", { href: linkTo("services") }, counted(more.length, "more service")),
               ": ",
               inLine(named),
@@ -140,7 +150,7 @@ export class FailedServices {
     const more = callers.length - CALLERS_MAX;
     return h(
       "li",
-      { key: name },
+      { key: name, class: service.health },
       badge(service.health, "solid"),
       h(
         "p",

@@ -8,6 +8,7 @@ import { linkTo } from "../routes.js";
 import { read } from "../server/api.js";
 import { filters, nothing } from "../views/listing.js";
 import { instanceButtons } from "./actions.js";
+import { noteIfCut } from "./table.js";
 import { authorOf, causeOf, endpointOf, isTakenOut, stateBadge } from "./wording.js";
 
 const FILTERS = ["search", "state", "zone", "tag", "metadata"];
@@ -86,6 +87,8 @@ function filtersOf({ matching, states, zones, tags }, listing, filtered) {
     listing.counted("State", "state", "All states", states),
     listing.counted("Zone", "zone", "All zones", zones),
     listing.counted("Tag", "tag", "All tags", tags),
+    noteIfCut(zones, "zones"),
+    noteIfCut(tags, "tags"),
     h(
       "span",
       { class: "quiet", role: "status" },
@@ -116,5 +119,7 @@ function removals(removed, linked, listing) {
         { type: "button", class: "link", onclick: showMore },
         `Show up to ${REMOVED_MAX}`,
       ),
+    shown.length === REMOVED_MAX &&
+      h("p", { class: "quiet" }, `Only the last ${REMOVED_MAX} are shown.`),
   );
 }

@@ -10,6 +10,9 @@ import { sessionLink } from "../sessions/links.js";
 import { instanceButtons } from "./actions.js";
 import { authorOf, causeOf, endpointOf, stateBadge, stateOf, tagsOf } from "./wording.js";
 
+/** How many changes of an instance the node sends. */
+const CHANGES_MAX = 50;
+
 const INTERFACES = {
   native: "the client library or gRPC",
   http: "the HTTP API",
@@ -80,6 +83,8 @@ export function instancePage(service, found, changed) {
           { title: "Revision", cell: ({ revision }) => revision, kind: "number" },
         ],
       ),
+      changes.length === CHANGES_MAX &&
+        h("p", { class: "quiet" }, `Only the last ${CHANGES_MAX} are shown.`),
     ),
   ];
 }

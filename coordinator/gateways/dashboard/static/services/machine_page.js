@@ -46,9 +46,12 @@ async function send(write, machine, action, fields, changed) {
   if (error) {
     showFailures(`Not everything was ${action}ed`, error, having("failed"));
   } else {
-    const count = counted(having("changed").length, "instance");
+    const count = having("changed").length;
+    const done = count
+      ? `${counted(count, "instance")} on ${machine.address} ${action}ed.`
+      : `${machine.address} is ${action}ed. No instance has changed.`;
     const rest = machine.partial ? " Services that you may not see are unchanged." : "";
-    notify(`${instances.length ? `${count} on ` : ""}${machine.address} ${action}ed.${rest}`);
+    notify(done + rest);
   }
 }
 

@@ -16,12 +16,15 @@ import { interfaceName, STATE_COLOURS } from "./wording.js";
 export const HEALTHS = {
   dead: ["dead", "bad solid"],
   down: ["down", "bad"],
+  unavailable: ["unavailable", "warning"],
   degraded: ["degraded", "warning"],
   reduced: ["reduced", "accent"],
   drained: ["drained", ""],
   empty: ["without instances", ""],
   healthy: ["healthy", "good"],
 };
+/** How many values the node sends for a filter. */
+const CHOICES_MAX = 200;
 const STATES = ["passing", "warning", "critical", "unknown", "starting", "draining", "maintenance"];
 
 /**
@@ -111,6 +114,16 @@ export function valuesOf(row, field, show) {
 export const times = (count) => h("span", { class: "quiet" }, `\u00a0×${number(count)}`);
 
 /**
+ * Returns a note if a filter may lack some of its choices.
+ *
+ * @param {Record<string, number>} counts
+ * @param {string} nouns
+ */
+export const noteIfCut = (counts, nouns) =>
+  Object.keys(counts).length >= CHOICES_MAX &&
+  h("span", { class: "quiet" }, `The filter offers the ${CHOICES_MAX} most frequent ${nouns}.`);
+
+/**
  * Returns the filters by tag and by interface.
  *
  * @param {any} page
@@ -119,6 +132,7 @@ export const times = (count) => h("span", { class: "quiet" }, `\u00a0×${number(
 export const choicesOf = (page, listing) => [
   listing.counted("Tag", "tag", "All tags", page.tags),
   listing.counted("Interface", "interface", "All interfaces", page.interfaces, interfaceName),
+  noteIfCut(page.tags, "tags"),
 ];
 
 /** @type {import("../lib/table.js").Column[]} */

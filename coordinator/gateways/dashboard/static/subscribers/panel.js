@@ -2,7 +2,7 @@
 
 import { h, render } from "../lib/dom.js";
 import { badge, below, table } from "../lib/table.js";
-import { counted, duration, inLine, number } from "../lib/text.js";
+import { ago, counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { account, mayReadAll, mayWriteAll } from "../server/account.js";
 import { read } from "../server/api.js";
@@ -25,8 +25,11 @@ function ownServices({ services, guessed }) {
   return [links, guessed && below("by its address")];
 }
 
-/** @type {import("../lib/table.js").Column[]} */
-const COLUMNS = [
+/**
+ * @param {number} readAt When the subscribers were read.
+ * @returns {import("../lib/table.js").Column[]}
+ */
+const columns = (readAt) => [
   { title: "Its service", cell: ownServices },
   { title: "User", cell: ({ user }) => (user === null ? quiet("hidden") : inLine(user)) },
   {
@@ -45,7 +48,7 @@ const COLUMNS = [
     cell: ({ watches, idle_s: idle }) =>
       watches
         ? badge(counted(watches, "open watch", "open watches"), "good")
-        : `${duration(idle)} ago`,
+        : ago(new Date(readAt - idle * 1000).toISOString()),
     kind: "short",
   },
 ];
@@ -58,6 +61,7 @@ class Panel {
     this.element = document.createElement("section");
     this.element.className = "part subscribers";
     this.data = /** @type {any} */ (null);
+    this.readAt = 0;
     this.failure = "";
     this.whole = false;
     this.ended = false;
@@ -68,6 +72,7 @@ class Panel {
   async load() {
     try {
       this.data = await read(`/subscribers/${encodeURIComponent(this.service)}`, { limit: LIMIT });
+      this.readAt = Date.now();
     } catch (error) {
       // Discard the old list, because it could lead somebody to retire a service that is in use.
       this.data = null;
@@ -109,7 +114,7 @@ class Panel {
     const none = isIncomplete(coverage) ? "The other nodes see nobody." : "No node sees anybody.";
     return [
       missingNodes(coverage),
-      total ? table("Subscribers", shown, (_, at) => at, COLUMNS) : h("p", null, none),
+      total ? table("Subscribers", shown, (_, at) => at, columns(this.readAt)) : h("p", null, none),
       total > FIRST &&
         h(
           "p",

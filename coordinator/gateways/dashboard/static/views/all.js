@@ -29,6 +29,7 @@ import { WebhooksView } from "./webhooks.js";
  * @property {string} keys The keyboard shortcut that opens the view.
  * @property {new (main: HTMLElement) => View} View
  * @property {() => boolean} [offered] Returns whether the view has anything for this user.
+ * @property {string} [needs] The right that `offered` asks for, unless it is one to read.
  */
 
 const reads = (prefix) => () => mayReadSome(prefix);
@@ -38,7 +39,14 @@ const operates = () => mayWriteSome("/services/");
 export const VIEWS = [
   { name: "cluster", title: "Cluster", keys: "g c", View: ClusterView },
   { name: "services", title: "Services", keys: "g s", View: ServicesView },
-  { name: "graph", title: "Graph", keys: "g d", View: GraphView, offered: operates },
+  {
+    name: "graph",
+    title: "Graph",
+    keys: "g d",
+    View: GraphView,
+    offered: operates,
+    needs: "the right to register a service",
+  },
   { name: "machines", title: "Machines", keys: "g m", View: MachinesView },
   { name: "sessions", title: "Sessions", keys: "g l", View: SessionsView },
   { name: "config", title: "Config", keys: "g o", View: ConfigView, offered: reads("/config/") },

@@ -5,9 +5,9 @@ import { h, oncePerFrame, render } from "../lib/dom.js";
 import { counted, duration, inLine, inPart, number, size, when } from "../lib/text.js";
 import { read, urlOf } from "../server/api.js";
 import { showMissing } from "../server/secondary.js";
-import { connection } from "../server/connection.js";
+import { connection, loading } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
-import { FailedServices } from "../services/failed.js";
+import { FAILED_TITLE, FailedServices } from "../services/failed.js";
 
 const ELECTIONS_MAX = 20;
 const FINDINGS_MS = 5000;
@@ -16,6 +16,8 @@ const SEVERITIES = { critical: "bad", warning: "warning", info: "" };
 const SERVICES_CHECK = "services";
 /** The stream reconnects after this much silence. A working node sends a sample each second. */
 const SILENCE_MS = 8000;
+/** Replaces what the node said about a member while the node doesn't respond. Another member may lead by then. */
+const UNKNOWN_MEMBER = { role: "unknown", lag: null, applied: null, watches: null, uptime_s: null };
 
 const perSecond = (value) => (value === null ? "–" : `${number(Math.round(value))}/s`);
 function milliseconds(value) {
@@ -60,6 +62,8 @@ export class ClusterView {
     this.samples = [];
     /** @type {{time: string, term: number, leader: string, first: boolean}[]} */
     this.elections = [];
+    /** Whether the node has sent its samples and elections. */
+    this.started = false;
     this.failure = "";
     this.commits = new Chart(
       "Commits",
@@ -125,6 +129,7 @@ export class ClusterView {
     if (kind === "start") {
       this.samples = data.samples.map(dated);
       this.elections = data.elections;
+      this.started = true;
     } else if (kind === "sample") {
       this.samples.push(dated(data));
     } else if (kind === "election") {
@@ -139,7 +144,7 @@ export class ClusterView {
 
   #draw() {
     if (!this.cluster) {
-      render(this.main, h("p", { class: "empty" }, this.failure || "Loading …"));
+      render(this.main, h("p", { class: "empty" }, this.failure || loading()));
       return;
     }
     const marks = this.elections
@@ -168,7 +173,7 @@ export class ClusterView {
     const [missing, panel] = [showMissing(this.failed.missing), this.failed.panel()];
     return (
       (missing || panel) &&
-      h("section", { key: "services" }, h("h2", null, "Failed services"), missing, panel)
+      h("section", { key: "services" }, h("h2", null, FAILED_TITLE), missing, panel)
     );
   }
 
@@ -303,12 +308,13 @@ export class ClusterView {
 
   /** The role and the trouble come from the same source as the header, so that both always agree. */
   #member(status, sample) {
-    const member = { ...status, ...sample, role: status.role };
     const { node, state, down } = connection.value;
+    const unknown = state === "lost" && UNKNOWN_MEMBER;
+    const member = { ...status, ...sample, role: status.role, ...unknown };
     const here = member.name === node;
     const silent = state === "lost" ? here : down.includes(member.name);
-    const trouble = status.connected ? silent && "doesn't respond" : "not connected";
-    const leads = member.role === "leader" && state !== "lost";
+    const trouble = status.connected || unknown ? silent && "doesn't respond" : "not connected";
+    const leads = member.role === "leader";
     const cell = (title, value, kind = "number") =>
       h("td", { class: kind, "data-title": title }, value);
     return h(
@@ -347,13 +353,18 @@ export class ClusterView {
         when(election.time),
         h("span", null, describeElection(election, this.elections[index - 1], node)),
       );
+    const none = this.started
+      ? `${node} has seen no leader since it started.`
+      : this.failure || loading();
     return h(
       "section",
       null,
       h("h2", null, "Elections"),
       this.elections.length
         ? h("ol", { class: "elections" }, this.elections.map(item).reverse())
-        : h("p", { class: "quiet" }, `${node} has seen no leader since it started.`),
+        : h("p", { class: "quiet" }, none),
+      this.elections.length === ELECTIONS_MAX &&
+        h("p", { class: "quiet" }, `Only the last ${ELECTIONS_MAX} are shown.`),
     );
   }
 }

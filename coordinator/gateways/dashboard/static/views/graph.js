@@ -36,7 +36,7 @@ const edgeOf = ({ caller, user, service, subscribers, guessed }) => ({
 const around = (name) => linkTo("graph", { service: encodeURIComponent(name) });
 
 /**
- * Maps each failed service to "dead" or "down", and each other caller of a failed service to "affected".
+ * Maps each service without a healthy instance to its health, and each other caller of such a service to "affected".
  * @returns {Map<string, string>}
  */
 function troublesOf(edges, failed) {
@@ -47,6 +47,10 @@ function troublesOf(edges, failed) {
 }
 
 const hasFailed = (trouble) => trouble === "dead" || trouble === "down";
+
+/** Returns 2 for a dead or down service, 1 for an unavailable one, and 0 for any other. */
+const urgencyOf = (failed, name) =>
+  hasFailed(failed.get(name)?.health) ? 2 : Number(failed.has(name));
 
 /** Selects the edges to draw. `middle` is the service in focus, or empty if the whole graph is drawn. */
 function toDraw(edges, chosen, failed) {
@@ -60,7 +64,9 @@ function toDraw(edges, chosen, failed) {
   }
   const busiest = () => [...ends].sort(([, one], [, other]) => other.length - one.length);
   const first = (wanted) => busiest().find(([name]) => wanted(name))?.[0];
-  const middle = chosen || (first((name) => failed.has(name)) ?? first(isService) ?? ALL);
+  const worst = () =>
+    first((name) => urgencyOf(failed, name) > 1) ?? first((name) => failed.has(name));
+  const middle = chosen || (worst() ?? first(isService) ?? ALL);
   const sides = ["from", "to"].map((end) =>
     between
       .filter((edge) => edge[end] === middle)
@@ -173,6 +179,7 @@ const GRAPH = {
   async read() {
     if (!last || performance.now() - last.time > POLL_MS) {
       last = { time: performance.now(), answer: read("/dependencies") };
+      last.answer.catch(() => (last = null));
     }
     const [answer, failed] = await Promise.all([last.answer, readFailed()]);
     return { ...answer, ...failed };
@@ -188,15 +195,16 @@ const GRAPH = {
         : shows(name, search) || shows([serviceName(name), troubles.get(name)], search);
     const edges = all
       .filter(({ from, to }) => matches(from) || matches(to))
-      .sort((one, other) => failed.has(other.to) - failed.has(one.to));
+      .sort((one, other) => urgencyOf(failed, other.to) - urgencyOf(failed, one.to));
     const used = new Set(all.map(({ to }) => to));
     const unused = [...failed.keys()].filter((name) => matches(name) && !used.has(name));
+    const withHealth = (name) => `${serviceName(name)} (${troubles.get(name)})`;
     const { drawn, middle, omitted } = toDraw(edges, chosen, failed);
     const legend = [
       "An arrow leads from a caller to a service that it follows.",
       drawn.some(({ guessed }) => guessed) && " Dashed: the caller is only known by its address.",
       drawn.some(({ from, to }) => troubles.has(from) || troubles.has(to)) &&
-        " Red: dead or down. Yellow: it uses such a service.",
+        " Red: dead or down. Solid amber: unavailable. Amber outline: it uses such a service.",
     ];
     const broad = dependencies.some(({ service }) => !service) && chosen && isService(chosen);
     const notes = [
@@ -219,8 +227,8 @@ const GRAPH = {
       unused.length > 0 &&
         h(
           "p",
-          { class: "alarm" },
-          `Dead or down, and no caller is seen: ${unused.slice(0, NEIGHBOURS_MAX).map(serviceName).join(", ")}`,
+          { class: hasFailed(troubles.get(unused[0])) ? "alarm" : "caution" },
+          `No healthy instance, and no caller is seen: ${unused.slice(0, NEIGHBOURS_MAX).map(withHealth).join(", ")}`,
           unused.length > NEIGHBOURS_MAX && ` and ${number(unused.length - NEIGHBOURS_MAX)} more`,
         ),
       notes.length > 0 && h("p", null, notes),

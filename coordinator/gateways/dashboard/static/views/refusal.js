@@ -1,14 +1,21 @@
-/** The page that replaces a view in which the user may read nothing. */
+/** The page that replaces a view for which the user lacks the rights. */
 
 import { h, render } from "../lib/dom.js";
 import { inLine } from "../lib/text.js";
 import { account } from "../server/account.js";
+import { VIEWS } from "./all.js";
 
 export class RefusalView {
   /** @param {HTMLElement} main */
   constructor(main) {
+    this.main = main;
+  }
+
+  /** @param {import("../routes.js").Route} route */
+  show({ view }) {
+    const needs = VIEWS.find(({ name }) => name === view)?.needs;
     render(
-      main,
+      this.main,
       h(
         "div",
         { class: "empty" },
@@ -18,13 +25,12 @@ export class RefusalView {
           null,
           "The user ",
           h("b", null, inLine(account.value?.user ?? "")),
-          " may read nothing in this view. A user with the role root can grant that.",
+          needs ? ` needs ${needs} to see this view.` : " may read nothing in this view.",
+          " A user with the role root can grant that.",
         ),
       ),
     );
   }
-
-  show() {}
 
   close() {}
 }

@@ -8,7 +8,7 @@ import { absentList, readAbsent } from "../services/absent.js";
 import { FailedServices } from "../services/failed.js";
 import { instanceList, readInstances } from "../services/instance_list.js";
 import { instancePage, readInstance } from "../services/instance_page.js";
-import { readRows, serviceTable } from "../services/table.js";
+import { HEALTHS, readRows, serviceTable } from "../services/table.js";
 import { subscribersOf } from "../subscribers/panel.js";
 import { backTo, Listing } from "./listing.js";
 import { SplitView } from "./split_view.js";
@@ -85,10 +85,10 @@ export class ServicesView extends SplitView {
   }
 
   describe(service) {
-    const { healthy, instances, gone, dead } = service;
+    const { health, healthy, instances, gone, dead } = service;
     if (dead) return { dot: "bad", note: "dead", title: "It lost all its instances." };
     return {
-      dot: healthOf(service),
+      dot: HEALTHS[health]?.[1] ?? "",
       note: gone ? "none left" : `${number(healthy)}/${number(instances)}`,
       title: summaryOf(service),
     };
@@ -122,11 +122,6 @@ export class ServicesView extends SplitView {
 async function withAbsent(request, service) {
   const [found, absent] = await Promise.all([request, readAbsent(service)]);
   return { ...found, absent };
-}
-
-function healthOf({ healthy, warning, instances }) {
-  if (!healthy) return instances ? "bad" : "";
-  return healthy === instances && !warning ? "good" : "warning";
 }
 
 const summaryOf = ({ instances, healthy, warning }) =>

@@ -6,7 +6,7 @@ import { secretsButton } from "../lib/secrets.js";
 import { counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
-import { connection } from "../server/connection.js";
+import { connection, loading } from "../server/connection.js";
 import { secondary, showMissing } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
 import { Listing, nothing } from "./listing.js";
@@ -84,8 +84,6 @@ export class SplitView {
     ];
     this.draw = oncePerFrame(() => this.closed || this.#draw());
     this.updates = new Updates((changes) => this.update(changes), kind);
-    // Redraw regularly to update relative times such as "5 min ago".
-    this.ticking = setInterval(this.draw, 10_000);
   }
 
   /** @returns {Promise<any[]>} the items of the list, each with a `name` */
@@ -166,7 +164,6 @@ export class SplitView {
   close() {
     this.closed = true;
     this.updates.close();
-    clearInterval(this.ticking);
   }
 
   get showsTable() {
@@ -222,7 +219,7 @@ export class SplitView {
 
   #draw() {
     if (this.showsTable) {
-      const content = this.rows ? this.table() : nothing(this.failure || "Loading …");
+      const content = this.rows ? this.table() : nothing(this.failure || loading());
       const heading = h(
         "div",
         { key: "heading", class: "heading" },
@@ -282,7 +279,7 @@ export class SplitView {
         }),
       ),
       showMissing(this.missing),
-      !shown && !this.missing && h("p", { class: "empty" }, this.failure || "Loading …"),
+      !shown && !this.missing && h("p", { class: "empty" }, this.failure || loading()),
       shown?.length === 0 &&
         h(
           "p",
@@ -336,7 +333,7 @@ export class SplitView {
   #chosen() {
     const content = this.item
       ? this.detail()
-      : h("p", { class: "empty" }, this.failure || "Loading …");
+      : h("p", { class: "empty" }, this.failure || loading());
     return [
       h(
         "header",

@@ -3,7 +3,7 @@
 import { h, oncePerFrame, render } from "../lib/dom.js";
 import { secretsButton } from "../lib/secrets.js";
 import { linkTo } from "../routes.js";
-import { connection } from "../server/connection.js";
+import { connection, loading } from "../server/connection.js";
 import { showMissing } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
 import { Listing, nothing } from "./listing.js";
@@ -118,7 +118,7 @@ export class TabView {
         },
         tab.title,
       );
-    const content = data ? page.draw(data, listing) : nothing(this.failure || "Loading …");
+    const content = data ? page.draw(data, listing) : nothing(this.failure || loading());
     const several = this.tabs.length > 1;
     render(
       this.main,
