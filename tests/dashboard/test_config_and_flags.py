@@ -90,7 +90,7 @@ def test_a_revision_that_is_not_kept_in_full_is_named(page, client):
 def test_new_version_goes_to_some_programs_first(page, client):
     client.put("/config/mail/default.yaml", "port: 25\n")
     page.goto("/#/config/mail")
-    page.get_by_role("row").filter(has_text="default.yaml").get_by_text("in use").wait_for()
+    page.get_by_role("row").filter(has_text="default.yaml").get_by_text("readable").wait_for()
     following = {"key": "/config/mail/default.yaml", "value": "port: 26\n", "percent": 10}
     page.request.post("/api/v1/config/mail/rollout", data=following)
     page.get_by_text("10 % of the instances").wait_for()

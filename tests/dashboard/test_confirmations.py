@@ -221,6 +221,7 @@ WITHOUT_PREVIEW = {
     "shortcuts.js": ["Keyboard shortcuts"],
     "views/channels.js": ["Another channel", "Publish"],
     "views/flags.js": ["New flag"],
+    "views/login.js": ["Log out?"],
 }
 """The dialogs that change nothing, or show no data that others can change."""
 
@@ -494,7 +495,7 @@ def test_a_rollback_names_its_properties_and_the_rollout_that_stays_ended(page, 
     page.goto(colleague.fill(f"/#/{ROWS['roll-back'].view}"))
     button(page, "Roll back.*").first.click()
     page.get_by_text("has ended since, and is not started again").wait_for()
-    page.get_by_text("Properties that change: a").wait_for()
+    page.get_by_role("table", name="Values for the profile default").wait_for()
     check_view(page, "ended-rollout")
 
 

@@ -65,7 +65,9 @@ def test_logout_reaches_every_tab(root, page, kind):
         page.get_by_role("button", name="Log out").wait_for()
         other.goto(KEY)
         leave_a_draft(other)
+        page.wait_for_function("() => Object.keys(localStorage).join().includes('unsaved')")
         page.get_by_role("button", name="Log out").click()
+        page.get_by_role("button", name="Discard and log out").click()
         if kind == "open":
             other.get_by_label("Password").wait_for()
             assert "loaded" not in other.content()

@@ -163,7 +163,7 @@ def test_applications_and_flags(page, root):
         page.get_by_role("link", name="orders").click()
         document = rows(page, "Documents").filter
         document(has_text="default.yaml").get_by_text("refused", exact=True).wait_for()
-        document(has_text="test.yaml").get_by_text("in use").wait_for()
+        document(has_text="test.yaml").get_by_text("readable").wait_for()
         root.put("/config/orders/default.yaml", "port: 82")
         document(has_text="default.yaml").get_by_text("in use").wait_for()
     page.goto("/#/flags")

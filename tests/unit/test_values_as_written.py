@@ -138,7 +138,8 @@ def previewed(entries):
     """Returns the changes that the dashboard shows, if the keys are written one by one, up to the first few."""
     changes, before = {}, []
     for key, value in list(entries.items())[:10]:
-        (outcome,) = json.loads(msgspec.json.encode(preview(key, value, before)))["outcomes"]
+        found = preview(key.decode().split("/")[2], {key: value}, before)
+        (outcome,) = json.loads(msgspec.json.encode(found))["outcomes"]
         assert not outcome["more"]
         changes |= {each["name"]: each for each in outcome["changes"]}
         before.append((key, value))

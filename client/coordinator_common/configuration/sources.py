@@ -137,6 +137,11 @@ class Documents:
             if place and place.label == request.label and not place.name.startswith(FILES):
                 self._contents.setdefault(replace(place, name=""), {})[place] = content
 
+    @property
+    def stored(self) -> Iterable[Place]:
+        """The places that have a document, or single values."""
+        return self._contents.keys()
+
     def places(self, profiles: Sequence[str]) -> Iterator[Place]:
         """Yields each combination of application, profile and format that could apply, highest precedence first."""
         for application, profile in precedence(replace(self._request, profiles=tuple(profiles))):

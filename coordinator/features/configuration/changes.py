@@ -124,6 +124,10 @@ class Changes(Struct, kw_only=True):
     """
 
     changes: Annotated[list[Change], Meta(description="One entry for each revision.")]
+    before: Annotated[
+        int | UnsetType,
+        Meta(description="If older changes are kept, the parameter `before` that returns them."),
+    ] = UNSET
 
 
 async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
@@ -133,6 +137,8 @@ async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
     found: list[Change] = []
     keys_left = KEYS_MAX
     for revision, of_revision in groupby(changes, revision_of):
+        if keys_left <= 0 or len(found) == query.limit:
+            return Changes(changes=found, before=revision + 1)
         kvs = [kv for kv, _ in of_revision]
         keys = [
             ChangedKey(key=kv.key.decode(errors="backslashreplace"), deleted=not kv.version)
@@ -146,8 +152,7 @@ async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
             found.append(
                 Change(revision=revision, time=time, author=author, message=message, keys=keys)
             )
-        if (keys_left := keys_left - len(kvs)) <= 0 or len(found) == query.limit:
-            break
+        keys_left -= len(kvs)
     return Changes(changes=found)
 
 

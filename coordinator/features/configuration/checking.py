@@ -1,21 +1,22 @@
 """Validates a configuration document before it is written, as `coordctl config put` does."""
 
+from collections.abc import Mapping
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError
 from coordinator.features.configuration import jobs
 from coordinator.features.configuration.preview import Preview, preview
-from coordinator.features.configuration.reading import check_size, may_read, readable_keys, run
+from coordinator.features.configuration.reading import check_size, may_read, run, visible_keys
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.reviews import Review, Writes, line_of
 from coordinator.schemas.job import fault_of
 from coordinator.schemas.prover import CHECK_S
 from coordinator.state.commands import Put, Range
-from coordinator.state.model import Access, KeyValue
+from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
 from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import TimeSlicer
@@ -82,7 +83,7 @@ async def check_document(call: HttpCall, query: CheckQuery, body: bytes) -> Docu
         # because it would refer to the inner document and not to the text that the caller sent.
         return DocumentReview(fault=review.fault)
     if query.preview and not review.fault and not place.name.startswith(FILES):
-        review.preview = await _preview(call, place.application, key, body)
+        review.preview = await preview_writes(call, place.application, {key: body})
     return review
 
 
@@ -116,11 +117,7 @@ async def check_writes(call: HttpCall, writes: Writes) -> None:
 
 def _entries(node: UserNode, application: str) -> dict[bytes, bytes]:
     """Returns those keys of an application that the user may read, with their values. Raises RequestError."""
-    prefix = prefix_of(application)
-    # An attempt to read without the right would enter the audit log as a denied request.
-    if not node.rights.within(Access.READ, with_prefix(prefix.encode())):
-        return {}
-    kvs = readable_keys(node, prefix)
+    kvs = visible_keys(node, prefix_of(application))
     check_size(kvs)
     return {kv.key: kv.value for kv in kvs}
 
@@ -151,10 +148,12 @@ async def _review(
     return DocumentReview(warnings=warnings)
 
 
-async def _preview(call: HttpCall, application: str, key: bytes, content: bytes) -> Preview:
-    """Returns the merged values that would change. A failure is only noted, because the document can still be saved."""
+async def preview_writes(
+    call: HttpCall, application: str, writes: Mapping[bytes, bytes | None]
+) -> Preview:
+    """Returns the merged values that would change. A failure is only noted, because the keys can still be written."""
     node = call.node
-    if not may_read(node, key):
+    if not all(may_read(node, key) for key in writes):
         return Preview(gaps=["You may not read this document, so no values are compared."])
     prefixes = [ROOT] if application == SHARED else [prefix_of(application), prefix_of(SHARED)]
     kvs: list[KeyValue] = []
@@ -164,13 +163,9 @@ async def _preview(call: HttpCall, application: str, key: bytes, content: bytes)
             # The note depends on the rights alone, so it does not reveal whether there are other keys.
             if node.rights.missing(Range(with_prefix(prefix.encode()))) is not None:
                 gaps.append(f"Documents below {prefix} that you may not read are left out.")
-            try:
-                kvs += readable_keys(node, prefix)
-            except RequestError as error:
-                if error.status is not Status.PERMISSION_DENIED:
-                    raise
+            kvs += visible_keys(node, prefix)
         check_size(kvs)
-        found = await run(call, preview, key, content, [(kv.key, kv.value) for kv in kvs])
+        found = await run(call, preview, application, writes, [(kv.key, kv.value) for kv in kvs])
     except RequestError as error:
         return Preview(gaps=[f"The merged values can't be compared: {error.message}"])
     found.gaps += gaps

@@ -13,32 +13,27 @@ with the same name, profiles and label are counted as a group, in which each ref
 """
 
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Annotated
-from urllib.parse import unquote
 
-import msgspec
 from msgspec import Meta, Struct
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.refreshes import record_key
-from coordinator.errors import RequestError, Status, invalid
-from coordinator.features.configuration import jobs
+from coordinator.errors import invalid
 from coordinator.features.configuration.changes import Fault
 from coordinator.features.configuration.endpoints import ApplicationName, ProgramName
-from coordinator.features.configuration.programs import REPORT_BYTES_MAX
-from coordinator.features.configuration.reading import run
 from coordinator.features.configuration.refresh_records import Record, refreshed_instances
+from coordinator.features.configuration.reports import Reports, decoded, keys_of
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.many_keys import read_all
 from coordinator.http_framework.values import Revision
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import unwrap
-from coordinator.state.commands import UNREADABLE, Range, Selector
+from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
@@ -51,23 +46,18 @@ from coordinator_common.configuration.keys import (
     PROGRAMS,
     SHARED,
     Place,
-    faults_of,
     place_of,
     prefix_of,
-    programs_of,
 )
 from coordinator_common.configuration.pushes import is_record
 from coordinator_common.configuration.reports import UNRESOLVED, Report, version_of
 from coordinator_common.configuration.rollouts import NEXT, NextVersion, Program, read_next
-from coordinator_common.configuration.sources import Documents, Request
+from coordinator_common.configuration.sources import Request
 
 REFUSALS_MAX = 100
 PROFILES_SHOWN = 20
 NAME_CHARACTERS_MAX = 256
 ERROR_CHARACTERS_MAX = 2000
-PAGE_KEYS = 500
-PARSES_MAX = 100
-"""For how many combinations of profiles one request parses the documents that may activate further profiles."""
 
 _NEXT = NEXT.encode()
 
@@ -233,7 +223,7 @@ class _Survey:
         self._slicer = TimeSlicer(call.node.user)
         self._keys: dict[str, _Keys] = {}
         self._applying: dict[tuple[object, ...], list[_Document]] = {}
-        self._parses = 0
+        self._reports = Reports(call)
         self._effect = Effect()
 
     async def effect(self) -> Effect:
@@ -244,10 +234,10 @@ class _Survey:
         effect.partial = shared and not all(map(self._may_read, (PROGRAMS, FAULTS)))
         await self._layers(self._application)
         groups: dict[tuple[str, str, tuple[str, ...], str], _Group] = defaultdict(_Group)
-        async for name, kv, report in self._records(PROGRAMS, programs_of, Report):
+        async for name, kv, report in self._records(Report):
             group = groups[name, report.instance, report.profiles, report.label]
             group.reports[await self._answer(name, kv, report)] += 1
-        async for name, kv, fault in self._records(FAULTS, faults_of, Fault):
+        async for name, kv, fault in self._records(Fault):
             if kv.mod_revision > self._revision and not fault.error.startswith(UNRESOLVED):
                 group = groups[name, fault.instance, tuple(fault.profiles), fault.label]
                 if await self._concerns(name, fault):
@@ -280,27 +270,13 @@ class _Survey:
                     await self._keys[name].read(self._node, name, self._revision)
         return {name: self._keys[name] for name in (SHARED, application)}
 
-    async def _records[RecordT: (Report, Fault)](
-        self, root: str, below: Callable[[str], str], kind: type[RecordT]
+    def _records[RecordT: (Report, Fault)](
+        self, kind: type[RecordT]
     ) -> AsyncIterator[tuple[str, KeyValue, RecordT]]:
-        """Yields each valid report or fault with its application and its key, reading them in pages."""
-        if self._application == SHARED:
-            parts = list(self._node.require_some(Access.READ, _prefix(root)))
-        else:
-            parts = [_prefix(below(self._application))]
-        for part in parts:
-            after, more = b"", True
-            while more:
-                query = Range(part, limit=PAGE_KEYS, start_after=after)
-                page = unwrap(self._node.state.range(query, counted=False))
-                more = page.more
-                for kv in page.kvs:
-                    await self._slicer.step()
-                    after = kv.key
-                    if (record := _decoded(kv, kind)) is None:
-                        continue
-                    name = kv.key[len(root) :].partition(b"/")[0].decode(errors="replace")
-                    yield unquote(name), kv, record
+        keys = keys_of(self._application, kind)
+        shared = self._application == SHARED
+        parts = self._node.require_some(Access.READ, keys) if shared else [keys]
+        return self._reports.records(parts, kind)
 
     async def _answer(self, application: str, kv: KeyValue, report: Report) -> _Answer:
         """Returns what a version report says about the change."""
@@ -354,7 +330,7 @@ class _Survey:
         found = self._node.state.range(Range(Selector(key), self._revision))
         if not isinstance(found, RangeResult) or not found.kvs:
             return None
-        return _decoded(found.kvs[0], kind)
+        return decoded(found.kvs[0], kind)
 
     async def _concerns(self, application: str, fault: Fault) -> bool:
         """Returns whether the change applies to a program that has refused its documents since."""
@@ -380,34 +356,12 @@ class _Survey:
             ]
             named = {DEFAULT_PROFILE, *request.profiles}
             others = any(each.place.profile not in named for each in found)
-            if others and (active := await self._active_profiles(request, layers)) is not None:
+            kvs = (kv for keys in layers for kv in keys.after.values())
+            if others and (active := await self._reports.active_profiles(request, kvs)) is not None:
                 named.update(active)
                 found = [each for each in found if each.place.profile in named]
             self._applying[kind] = found
         return self._applying[kind]
-
-    async def _active_profiles(self, request: Request, layers: list[_Keys]) -> Sequence[str] | None:
-        """Returns a program's profiles with those that `spring.profiles` adds, or None if they can't be found out."""
-        entries, activating = [], False
-        for keys in layers:
-            start = (prefix_of(name) + DEFAULT_PROFILE for name in request.all_applications)
-            general = tuple(each.encode() for each in start)
-            for key, kv in keys.after.items():
-                if key.startswith(general):
-                    await self._slicer.step()
-                    entries.append((key, kv.value))
-                    activating = activating or b"profiles" in (key + kv.value).lower()
-        if not activating:
-            return ()
-        self._parses += 1
-        if self._parses > PARSES_MAX or sum(len(each) for _, each in entries) > jobs.SIZE_BYTES_MAX:
-            return None
-        try:
-            return await run(self._call, _profiles_of, entries, request)
-        except RequestError as error:
-            if error.status is Status.UNAVAILABLE:
-                raise
-            return None
 
     def _count(self, group: _Group, layers: dict[str, _Keys]) -> None:
         effect, refusals = self._effect, group.refusals
@@ -446,21 +400,6 @@ class _Survey:
         effect.refusing += len(refusals)
         effect.refused_before += sum(each.refused_before for each in refusals)
         effect.refusals += refusals[: REFUSALS_MAX - len(effect.refusals)]
-
-
-@jobs.job
-def _profiles_of(entries: jobs.Entries, request: Request) -> tuple[str, ...]:
-    requested = () if request.profiles == (DEFAULT_PROFILE,) else request.profiles
-    return Documents(entries, request).profiles(requested)
-
-
-def _decoded[RecordT: (Report, Fault)](kv: KeyValue, kind: type[RecordT]) -> RecordT | None:
-    # A fault has no size limit, because a refusal with a long reason must still count.
-    value = kv.value[:REPORT_BYTES_MAX] if kind is Report else kv.value
-    try:
-        return msgspec.json.decode(value, type=kind)
-    except UNREADABLE:
-        return None
 
 
 def _prefix(prefix: str) -> Selector:

@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration import jobs
+from coordinator.features.configuration.preview import profiles_by_label
 from coordinator.features.configuration.reading import (
     check_size,
     may_read,
@@ -15,6 +16,7 @@ from coordinator.features.configuration.reading import (
     readable_keys,
     run,
     selectors_of,
+    visible_keys,
 )
 from coordinator.features.configuration.shared_merges import (
     SharedMerges,
@@ -35,6 +37,7 @@ from coordinator_common.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
     ROOT,
+    SHARED,
     Place,
     place_of,
     prefix_of,
@@ -242,6 +245,28 @@ def _document(place: Place, kv: KeyValue) -> Document:
     return document
 
 
+class ProfileNames(Struct, kw_only=True):
+    """The profiles for which an application has settings."""
+
+    labels: Annotated[
+        dict[str, list[str]], Meta(description="The names of the profiles, by label.")
+    ]
+
+
+async def list_profiles(call: HttpCall, query: ApplicationPath) -> ProfileNames:
+    """Returns the profiles that have documents, or that a condition or a group in a document names.
+
+    The application's own documents and the shared ones count, as far as the caller may read them.
+    """
+    await call.read()
+    kvs = readable_keys(call.node, prefix_of(query.application))
+    if query.application != SHARED:
+        kvs += visible_keys(call.node, prefix_of(SHARED))
+    check_size(kvs)
+    entries = [(kv.key, kv.value) for kv in kvs]
+    return ProfileNames(labels=await run(call, profiles_by_label, query.application, entries))
+
+
 class MergedQuery(Struct, kw_only=True):
     """Parameters that select which configuration documents are merged, such as the application and its profiles."""
 
@@ -414,4 +439,5 @@ def _own_tag(conditions: Conditions) -> dict[str, str]:
 ENDPOINTS = (
     Endpoint("GET", "/config", list_applications),
     Endpoint("GET", "/config/{application}", list_documents),
+    Endpoint("GET", "/config/{application}/profiles", list_profiles),
 )

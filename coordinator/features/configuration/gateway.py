@@ -11,6 +11,7 @@ from coordinator.features.configuration.programs import Programs
 from coordinator.features.configuration.rollback import ROLLBACK
 from coordinator.features.configuration.rollout_ends import end_orphaned_rollouts
 from coordinator.features.configuration.spring import SpringGateway
+from coordinator.features.configuration.use import Uses
 from coordinator.http_framework.json_api import JsonApi
 from coordinator.http_framework.reviews import WriteChecks
 from coordinator.plugins.interface import Host
@@ -21,7 +22,7 @@ from coordinator_common.configuration.keys import ROOT
 def setup(host: Host) -> None:
     """Registers the endpoints, and the task that ends the rollouts of deleted documents."""
     system = host.acting_as(SYSTEM).node
-    programs = (*Programs(system).endpoints, *Effects(system).endpoints)
+    programs = (*Programs(system).endpoints, *Effects(system).endpoints, *Uses(system).endpoints)
     host.shared(JsonApi).add(
         (*ENDPOINTS, *CHANGES, *ROLLBACK, *CHECKING, *programs, *Overview().endpoints)
     )

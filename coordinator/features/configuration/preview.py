@@ -5,16 +5,23 @@ result can reveal.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated, Any, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.features.configuration.jobs import Entries, masked_values
+from coordinator.features.configuration.jobs import Entries, job, masked_values
 from coordinator_common.budget import CHARACTERS_PER_STEP, spend
-from coordinator_common.configuration.keys import DEFAULT_PROFILE, SHARED, Place, place_of
+from coordinator_common.configuration.keys import (
+    DEFAULT_LABEL,
+    DEFAULT_PROFILE,
+    FILES,
+    SHARED,
+    Place,
+    place_of,
+)
 from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.names import Name
 from coordinator_common.configuration.placeholders import text_of
@@ -88,6 +95,7 @@ class ProfileOutcome(Struct, kw_only=True):
             "applications that have no documents of their own."
         ),
     ] = {}
+    label: Annotated[str, Meta(description="The label of these profiles.")] = DEFAULT_LABEL
     changes: Annotated[list[ChangedValue], Meta(description="The values that would change.")] = []
     hidden: Annotated[list[HiddenChange], Meta(description="The changes without an effect.")] = []
     more: Annotated[int, Meta(description="The number of changes that are not listed.")] = 0
@@ -113,22 +121,20 @@ class Preview(Struct, kw_only=True):
     ] = []
 
 
-def preview(key: bytes, content: bytes, entries: Entries) -> Preview:
-    """Compares the merged values before and after `content` is written to `key`.
+def preview(application: str, writes: Mapping[bytes, bytes | None], entries: Entries) -> Preview:
+    """Compares the merged values before and after keys of an application are written. None deletes a key.
 
     `entries` are the shared keys, and the keys of all applications to compare.
     """
-    place = place_of(key)
-    assert place is not None
     found: dict[str, ProfileOutcome] = {}
     try:
         with budgeted():
-            for application, profile, outcome in _outcomes(place, key, content, entries):
+            for name, profile, outcome in _outcomes(application, writes, entries):
                 same = found.get(text := repr(outcome))
                 if same is None and len(found) == OUTCOMES_MAX:
                     break
                 same = found.setdefault(text, outcome)
-                same.profiles.setdefault(application, []).append(profile)
+                same.profiles.setdefault(name, []).append(profile)
             else:
                 return Preview(outcomes=[*found.values()])
     except InvalidDocument:
@@ -138,38 +144,58 @@ def preview(key: bytes, content: bytes, entries: Entries) -> Preview:
 
 
 def _outcomes(
-    place: Place, key: bytes, content: bytes, entries: Entries
+    owner: str, writes: Mapping[bytes, bytes | None], entries: Entries
 ) -> Iterator[tuple[str, str, ProfileOutcome]]:
-    """Yields each application and profile that the key could apply to, with the outcome of the write."""
-    stored: dict[str, dict[bytes, bytes]] = {SHARED: {}, place.application: {}}
-    places: dict[str, set[Place]] = {SHARED: set(), place.application: set()}
-    for other, value in entries:
-        spend(15 + len(other) // 4)
+    """Yields each application and profile that the writes could apply to, with their outcome."""
+    stored: dict[str, dict[bytes, bytes]] = {SHARED: {}, owner: {}}
+    for key, value in entries:
+        spend(15 + len(key) // 4)
         # The keys of rollouts have no place, so the preview is for programs that get the current versions.
-        if (at := place_of(other)) and at.label == place.label:
-            stored.setdefault(at.application, {})[other] = value
-            places.setdefault(at.application, set()).add(replace(at, name=""))
-    written = replace(place, name="")
-    for application in sorted(stored) if place.application == SHARED else [place.application]:
-        request = Request((application,), label=place.label)
-        now = stored[SHARED] | stored[application]
-        before = Documents(now.items(), request)
-        after = Documents((now | {key: content}).items(), request)
-        known = {written} | places[SHARED] | places[application]
-        names = {*_profiles(before, known), *_profiles(after, known)} - {DEFAULT_PROFILE}
-        for profile in (DEFAULT_PROFILE, *sorted(names)):
-            yield application, profile, _compare(written, before, after, profile)
+        if place := place_of(key):
+            stored.setdefault(place.application, {})[key] = value
+    for label, written in _by_label(writes).items():
+        for application in sorted(stored) if owner == SHARED else [owner]:
+            request = Request((application,), label=label)
+            now = stored[SHARED] | stored[application]
+            then = {key: value for key, value in {**now, **writes}.items() if value is not None}
+            before, after = Documents(now.items(), request), Documents(then.items(), request)
+            for profile in _profiles(before, after):
+                outcome = _compare(written, before, after, profile)
+                outcome.label = label
+                yield application, profile, outcome
 
 
-def _profiles(documents: Documents, places: set[Place]) -> Iterator[str]:
-    """Yields the profiles that have a document, and those that a part's condition or a group of profiles names."""
-    for place in places:
-        yield place.profile
-        with suppress(InvalidDocument):
-            for part in documents.parts(place):
-                yield from part.directives.groups
-                for condition in part.directives.on_profile or ():
-                    yield from re.findall(r"[^()&|!,\s]+", condition)
+def _by_label(keys: Iterable[bytes]) -> dict[str, set[Place]]:
+    """Returns the sources that these keys belong to, by label. The default label comes first."""
+    found: dict[str, set[Place]] = {}
+    for key in keys:
+        spend(15 + len(key) // 4)
+        if (place := place_of(key)) and not place.name.startswith(FILES):
+            found.setdefault(place.label, set()).add(replace(place, name=""))
+    return dict(sorted(found.items(), key=lambda each: (each[0] != DEFAULT_LABEL, each[0])))
+
+
+@job
+def profiles_by_label(application: str, entries: Entries) -> dict[str, list[str]]:
+    """Returns the profiles for which an application's own and shared keys have settings."""
+    return {
+        label: _profiles(Documents(entries, Request((application,), label=label)))
+        for label in dict.fromkeys((DEFAULT_LABEL, *_by_label(key for key, _ in entries)))
+    }
+
+
+def _profiles(*versions: Documents) -> list[str]:
+    """Returns the default profile, those with a document, and those that a part's condition or a group names."""
+    names = set[str]()
+    for documents in versions:
+        for place in documents.stored:
+            names.add(place.profile)
+            with suppress(InvalidDocument):
+                for part in documents.parts(place):
+                    names.update(part.directives.groups)
+                    for condition in part.directives.on_profile or ():
+                        names.update(re.findall(r"[^()&|!,\s]+", condition))
+    return [DEFAULT_PROFILE, *sorted(names - {DEFAULT_PROFILE})]
 
 
 def _merge(documents: Documents, profile: str) -> Merged:
@@ -180,7 +206,9 @@ def _merge(documents: Documents, profile: str) -> Merged:
     return merged
 
 
-def _compare(written: Place, before: Documents, after: Documents, profile: str) -> ProfileOutcome:
+def _compare(
+    written: set[Place], before: Documents, after: Documents, profile: str
+) -> ProfileOutcome:
     try:
         new = _merge(after, profile)
     except InvalidDocument as error:
@@ -191,7 +219,8 @@ def _compare(written: Place, before: Documents, after: Documents, profile: str) 
         old, repairs = Merged(()), True
     before_write, after_write = _values(old), _values(new)
     changed = _differing(before_write, after_write)
-    hidden = _hidden(written, old, new)
+    places = sorted(written, key=lambda place: place.key)
+    hidden = [each for place in places for each in _hidden(place, old, new)]
     masks = [_masks(each) if changed else {} for each in (old, new)]
     return ProfileOutcome(
         changes=[

@@ -75,6 +75,12 @@ def readable_keys(node: UserNode, prefix: str) -> list[KeyValue]:
     return kvs
 
 
+def visible_keys(node: UserNode, prefix: str) -> list[KeyValue]:
+    """Like `readable_keys`, but returns no keys to a user without any right there, and logs no denied request."""
+    allowed = node.rights.within(Access.READ, with_prefix(prefix.encode()))
+    return readable_keys(node, prefix) if allowed else []
+
+
 def may_read(node: UserNode, key: bytes) -> bool:
     """Returns whether the user may read a key."""
     return node.rights.missing(Range(Selector(key))) is None

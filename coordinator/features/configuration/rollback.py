@@ -6,7 +6,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.changes import DocumentKey, may_change, selector_of
+from coordinator.features.configuration.checking import preview_writes
 from coordinator.features.configuration.endpoints import ApplicationPath
+from coordinator.features.configuration.preview import Preview
 from coordinator.features.configuration.reading import read_in_pages, run
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of_keys
@@ -62,6 +64,10 @@ class RolledBack(Struct, kw_only=True):
         list[str],
         Meta(description="The documents whose rollouts have ended since, and were not restored."),
     ]
+    preview: Annotated[
+        Preview | UnsetType,
+        Meta(description="For a dry run, the merged values that would change."),
+    ] = UNSET
     etag: ETag
 
 
@@ -103,6 +109,9 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
             deleted=[_shown(key) for key, value in plan.values.items() if value is None],
             properties={_shown(key): list(map(_text, plan.properties[key])) for key in plan.values},
             ended_rollouts=list(map(_shown, plan.ended_rollouts)),
+            preview=await preview_writes(call, query.application, plan.values)
+            if body.dry_run
+            else UNSET,
             etag=etag,
         )
     raise keys_changed()

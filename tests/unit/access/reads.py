@@ -33,7 +33,9 @@ GET /api/v1/config/NAME/effect?revision=2
 GET /api/v1/config/NAME/faults
 GET /api/v1/config/NAME/history
 GET /api/v1/config/NAME/merged
+GET /api/v1/config/NAME/profiles
 GET /api/v1/config/NAME/programs
+GET /api/v1/config/NAME/use
 GET /api/v1/endpoints/NAME
 GET /api/v1/export?prefix=/NAME/
 GET /api/v1/export/summary?prefix=/NAME/

@@ -6,11 +6,12 @@ import { h, render } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
 import { counted, inLine } from "./lib/text.js";
 import { linkTo } from "./routes.js";
-import { account, logOut, reportLogout } from "./server/account.js";
+import { account, reportLogout } from "./server/account.js";
 import { connection } from "./server/connection.js";
 import { credentials } from "./server/credentials.js";
 import { showShortcuts } from "./shortcuts.js";
 import { offeredViews, VIEWS } from "./views/all.js";
+import { askAndLogOut } from "./views/login.js";
 
 const STATES = {
   connecting: "Connecting",
@@ -187,7 +188,7 @@ export class Shell {
         h("button", { type: "button", class: "link", onclick: changeOwnPassword }, "Password"),
       // A user with a client certificate can't log out, because a page can't stop the browser from presenting it.
       credentials.token
-        ? h("button", { type: "button", class: "link", onclick: logOut }, "Log out")
+        ? h("button", { type: "button", class: "link", onclick: askAndLogOut }, "Log out")
         : h("span", { class: "quiet" }, "certificate"),
     );
   }

@@ -7,6 +7,7 @@ import pytest
 
 from coordinator.catalog.refreshes import record_key
 from coordinator.features.configuration import effect as module
+from coordinator.features.configuration import reports
 from coordinator.state.commands import Put, Range, Write
 from coordinator.state.view import with_prefix
 from coordinator_common.configuration.keys import faults_of, programs_of
@@ -129,7 +130,7 @@ async def test_rollouts(shop: Shop) -> None:
 
 
 async def test_the_reply_is_bounded(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PAGE_KEYS", 2)
+    monkeypatch.setattr(reports, "PAGE_KEYS", 2)
     monkeypatch.setattr(module, "REFUSALS_MAX", 3)
     change = await shop.put("prod.yaml", "a: 1")
     for id in "abcde":
@@ -173,3 +174,33 @@ async def test_a_program_recovers_from_a_rollout_that_it_refused(shop: Shop, nar
     assert await shop.effect(change) == {"waiting": 1, "unaffected": 1}
     await shop.take("a", zone="c1")
     assert await shop.effect(change) == {"taken": 1, "unaffected": 1}
+
+
+async def test_which_documents_programs_use_and_refuse(shop: Shop) -> None:
+    async def counts(application: str = "shop") -> dict:
+        found = (await shop.rest.get(f"/config/{application}/use")).json["documents"]
+        return {
+            key.split("/", 3)[3]: (each["using"], each["refusing"])
+            for key, each in found.items()
+            if any(each.values())
+        }
+
+    await shop.put("default.yaml", "spring.profiles.group.prod: db")
+    for name in ("prod.yaml", "db.yaml", "dev.yaml", "prod@beta.yaml"):
+        await shop.put(name, "a: 1")
+    await shop.put("prod.yaml", "a: 1", "application")
+    assert await counts() == {}
+    await shop.take("a")
+    await shop.refuse("b", "a placeholder stays as it is: /config/shop/prod.yaml: a: ${X}")
+    assert await counts() == {"default.yaml": (1, 0), "prod.yaml": (1, 0), "db.yaml": (1, 0)}
+    assert await counts("application") == {"prod.yaml": (1, 0)}
+    # A fault that names no key is due to the change that came before it.
+    for name in ("db.yaml", "dev.yaml"):
+        await shop.put(name, "a: 2")
+    await shop.refuse("a", "on_change has raised ValueError")
+    await shop.put("prod.yaml", "a: 2")
+    await shop.refuse("a", "on_change has raised ValueError")
+    assert await counts() == {"default.yaml": (1, 0), "db.yaml": (0, 1)}
+    await shop.refuse("a", "/config/application/prod.yaml: a: is not text")
+    assert await counts() == {"default.yaml": (1, 0)}
+    assert await counts("application") == {"prod.yaml": (1, 1)}

@@ -33,7 +33,9 @@ def entries(stored: dict[str, str]) -> list[tuple[bytes, bytes]]:
 
 
 def outcomes(name: str, text: str, stored: dict[str, str] = STORED) -> list[module.ProfileOutcome]:
-    return preview(f"/config/{name}".encode(), text.encode(), entries(stored)).outcomes
+    return preview(
+        name.partition("/")[0], {f"/config/{name}".encode(): text.encode()}, entries(stored)
+    ).outcomes
 
 
 @pytest.mark.parametrize(
@@ -163,7 +165,7 @@ def test_limits_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     for owner, limit in ((module, "OUTCOMES_MAX"), (values, "WORK_MAX")):
         with monkeypatch.context() as patch:
             patch.setattr(owner, limit, 1)
-            assert preview(b"/config/shop/default.yaml", b"port: 2", entries(STORED)).gaps
+            assert preview("shop", {b"/config/shop/default.yaml": b"port: 2"}, entries(STORED)).gaps
 
 
 def test_the_dashboard_knows_all_formats() -> None:

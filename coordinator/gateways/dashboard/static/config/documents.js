@@ -91,10 +91,11 @@ export async function askForDocument(application, existing) {
     if (!answer) return null;
     const name = application || answer.application.trim();
     const key = prefixOf(name) + keyFromText(answer.file.trim());
-    if (!name) mistake = "The application needs a name.";
+    if (!name) mistake = "The application needs a name: the one that its programs ask for.";
     else if (!linkToDocument(key))
       mistake = `A document's name is a profile and one of the endings .${FORMATS.join(", .")}.`;
-    else if (!mayWrite(key)) mistake = "You may not write this document.";
+    else if (!mayWrite(key))
+      mistake = `You may not write ${textOfKey(key)}. Choose another name, or ask for the right.`;
     else return key;
   }
 }

@@ -21,14 +21,6 @@ const REFUSALS_SHOWN = 5;
 export const effects = /** @type {Map<string, Effect>} */ (newDrafts());
 
 /**
- * Returns the node's counts of the programs that have taken, await and refuse the change of a revision.
- * @param {string} application
- * @param {number} revision
- */
-export const readEffect = (application, revision) =>
-  read(`${pathOf(application)}/effect`, { revision });
-
-/**
  * Tells the user that a key was changed: with its effect if programs read the key, and otherwise with a notice.
  *
  * @param {string} key
@@ -109,10 +101,12 @@ class Effect {
     const early = performance.now() - this.began < EARLY_MS;
     if (this.counts)
       await new Promise((done) => setTimeout(done, POLL_MS[early ? "early" : "late"]));
-    const request = readEffect(this.application, this.revision).catch((error) => {
-      if (error.status !== 403) throw error;
-      return { denied: error.message };
-    });
+    const request = read(`${pathOf(this.application)}/effect`, { revision: this.revision }).catch(
+      (error) => {
+        if (error.status !== 403) throw error;
+        return { denied: error.message };
+      },
+    );
     this.counts = await secondary("The effect on programs", request);
     this.polling = false;
     this.draw();

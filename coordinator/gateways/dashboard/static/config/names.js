@@ -6,6 +6,8 @@ import { textOf } from "../routes.js";
 export const ROOT = "/config/";
 /** The application whose documents apply to all applications. */
 export const SHARED = "application";
+/** The profile and label of a document whose key does not name them. */
+export const DEFAULTS = { profile: "default", label: "main" };
 export const FORMATS = ["env", "properties", "yml", "yaml", "json", "toml"];
 
 const READ_BY_PROGRAMS = new RegExp(

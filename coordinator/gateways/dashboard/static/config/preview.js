@@ -7,7 +7,7 @@ import { isSealed } from "../lib/sealing.js";
 import { masked, revealed } from "../lib/secrets.js";
 import { table } from "../lib/table.js";
 import { counted, inLine } from "../lib/text.js";
-import { SHARED } from "./names.js";
+import { DEFAULTS, SHARED } from "./names.js";
 
 const APPLICATIONS_SHOWN = 20;
 
@@ -19,15 +19,19 @@ const matters = ({ changes, hidden, fault, repairs }) =>
 /**
  * @param {{outcomes: any[], gaps: string[]}} preview
  * @param {string} application The application of the changed document.
+ * @param {string} [after] The heading of the new values.
  */
-export function showPreview({ outcomes, gaps }, application) {
-  const whom = ({ profiles }) => (application === SHARED ? applicationsIn : profilesIn)(profiles);
-  const unchanged = outcomes.find((each) => !matters(each));
+export function showPreview({ outcomes, gaps }, application, after = "After saving") {
+  const whom = ({ profiles, label = DEFAULTS.label }) =>
+    (application === SHARED ? applicationsIn : profilesIn)(profiles) +
+    (label === DEFAULTS.label ? "" : ` with the label ${label}`);
   return h(
     "section",
     { key: "preview", class: "part outcomes", "aria-label": "Merged values" },
-    outcomes.filter(matters).map((each) => showOutcome(each, whom(each))),
-    unchanged && h("p", { class: "quiet" }, "No value changes for ", inLine(whom(unchanged)), "."),
+    outcomes.filter(matters).map((each) => showOutcome(each, whom(each), after)),
+    outcomes
+      .filter((each) => !matters(each))
+      .map((each) => h("p", { class: "quiet" }, "No value changes for ", inLine(whom(each)), ".")),
     gaps.map((gap) => h("p", { class: "caution" }, inLine(gap))),
   );
 }
@@ -48,7 +52,7 @@ function applicationsIn(profiles) {
   ].join(", ");
 }
 
-function showOutcome({ changes, hidden, more, fault, repairs }, whom) {
+function showOutcome({ changes, hidden, more, fault, repairs }, whom, after) {
   return [
     h("h3", null, "For ", inLine(whom)),
     fault && h("p", { class: "fault" }, "Programs can't use the result: ", inLine(fault)),
@@ -61,7 +65,7 @@ function showOutcome({ changes, hidden, more, fault, repairs }, whom) {
           { title: "Name", cell: ({ name }) => h("code", null, inLine(name)) },
           { title: "Now", cell: (each) => showValue(each, "before", "after") },
           {
-            title: "After saving",
+            title: after,
             cell: (each) => [showValue(each, "after", "before"), showVariables(each)],
           },
         ]),

@@ -3,21 +3,18 @@
 import { h } from "../lib/dom.js";
 import { badge, below, table } from "../lib/table.js";
 import { ago, counted, inLine, number } from "../lib/text.js";
-import { mayReadAll } from "../server/account.js";
+import { mayReadAll, mayReadSome } from "../server/account.js";
 import { read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
-import { readEffect } from "./effect.js";
 import { nameInKeys, pathOf } from "./names.js";
 
 const ROWS_MAX = 200;
-const REVISIONS_MAX = 10;
 
 /**
  * @typedef {object} Reports
  * @property {any[] | null} programs null if the user may not read them
  * @property {any[]} faults
- * @property {Map<number, number>} refusing the number of programs that refuse a change, by its revision
- * @property {boolean} known whether the user may read the faults
+ * @property {Record<string, {using: number, refusing: number}>} uses the numbers of programs, by a document's key
  * @property {string} [missing] why the request failed
  */
 
@@ -25,49 +22,28 @@ const REVISIONS_MAX = 10;
  * Returns what the programs of an application report, as far as the user may read it.
  *
  * @param {string} application
- * @param {boolean} all Whether to read the list of programs too.
- * @param {any[]} documents The documents whose refusals are counted.
+ * @param {string} tab The tab that shows the reports.
  * @returns {Promise<Reports>}
  */
-export function readReports(application, all, documents) {
-  const unknown = { programs: null, faults: [], refusing: new Map(), known: false };
-  return secondary("The reports of programs", askForReports(application, all, documents), unknown);
+export function readReports(application, tab) {
+  const unknown = { programs: null, faults: [], uses: {} };
+  return secondary("The reports of programs", askForReports(application, tab), unknown);
 }
 
-async function askForReports(application, all, documents) {
+async function askForReports(application, tab) {
   const name = nameInKeys(application);
   const ask = async (kind) =>
     mayReadAll(`/system/config/${kind}/${name}/`)
       ? (await read(`${pathOf(application)}/${kind}`))[kind]
       : null;
-  const faults = await ask("faults");
-  const wanted = all && mayReadAll(`/config/${name}/`);
-  const refusing = await askForRefusals(application, faults?.length ? documents : []);
   return {
-    programs: wanted ? await ask("programs") : null,
-    faults: faults ?? [],
-    refusing,
-    known: !!faults,
+    faults: (await ask("faults")) ?? [],
+    programs: tab === "programs" && mayReadAll(`/config/${name}/`) ? await ask("programs") : null,
+    uses:
+      tab === "documents" && mayReadSome(`/config/${name}/`)
+        ? (await read(`${pathOf(application)}/use`)).documents
+        : {},
   };
-}
-
-/** Returns the revision of the last change of a document or of its rollout. */
-export const changedAt = ({ revision, next }) => Math.max(revision, next?.revision ?? 0);
-
-/**
- * Asks the node how many programs refuse the last change of each of the newest documents, and returns the numbers by
- * revision. A revision is left out if the node can't tell, for example because it is compacted.
- * @param {string} application
- * @param {any[]} documents
- */
-async function askForRefusals(application, documents) {
-  const revisions = [...new Set(documents.map(changedAt))].sort((one, other) => other - one);
-  const counts = new Map();
-  for (const revision of revisions.slice(0, REVISIONS_MAX)) {
-    const effect = await readEffect(application, revision).catch(() => null);
-    if (effect) counts.set(revision, effect.refusing);
-  }
-  return counts;
 }
 
 /**

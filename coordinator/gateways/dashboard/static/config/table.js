@@ -16,13 +16,13 @@ const HEALTHS = {
   used: ["in use", "good"],
 };
 
-function healthOf({ unreadable, faults, rollouts, unchecked }) {
+function healthOf({ unreadable, faults, rollouts, unchecked, programs }) {
   if (unreadable) return "unreadable";
   if (faults) return "refused";
   if (rollouts) return "rollout";
   if (unchecked) return "unchecked";
   // The number of faults is missing if the user may not read them.
-  return faults === 0 ? "used" : "readable";
+  return faults === 0 && programs > 0 ? "used" : "readable";
 }
 
 /** @type {import("../lib/table.js").Column[]} */

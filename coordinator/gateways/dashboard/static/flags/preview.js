@@ -85,7 +85,9 @@ export const switchOn = (key) =>
 export const switchOff = (key) =>
   confirmFlag("switch-off", key, (flag) => {
     const { off_variant: off, definition, rollout } = flag;
-    const label = `Variant (${Object.keys(definition.variants).slice(0, VARIANTS_NAMED).join(", ")})`;
+    const names = Object.keys(definition.variants);
+    const more = names.length > VARIANTS_NAMED ? ` and ${names.length - VARIANTS_NAMED} more` : "";
+    const label = `Variant (${names.slice(0, VARIANTS_NAMED).join(", ")}${more})`;
     return {
       title: `Switch ${key} off?`,
       text: [

@@ -10,7 +10,9 @@ import { faultIn, hasInfinity, ONE_OF, rowsOf, ruleOf, TESTS } from "./rules.js"
 import { cellsIn, textOfValues, valuesIn } from "./value_lists.js";
 
 /** The open editors, by the names of their flags. */
-export const ruleDrafts = /** @type {Map<string, RuleEditor>} */ (newDrafts());
+export const ruleDrafts = /** @type {Map<string, RuleEditor>} */ (
+  newDrafts((name) => `the rule of ${name}`)
+);
 
 const OFFERED = Object.keys(TESTS).filter((test) => !TESTS[test].rare);
 
@@ -103,9 +105,15 @@ export class RuleEditor {
   async #submit(event) {
     event.preventDefault();
     try {
-      const rule = parse(this.text.trim() || "null");
-      if (typeof rule !== "object" || Array.isArray(rule)) throw new Error("A rule is an object.");
-      if (hasInfinity(rule)) throw new Error("A number in the rule is too large.");
+      const text = this.text.trim() || "null";
+      if (faultInJson(text)) throw new Error(`As JSON: ${faultInJson(text)}`);
+      const rule = parse(text);
+      if (typeof rule !== "object" || Array.isArray(rule))
+        throw new Error(
+          'As JSON: a rule is an object, such as {"if": […]}. For no rule, leave it empty.',
+        );
+      if (hasInfinity(rule))
+        throw new Error("A number in the rule is too large. Put it in quotes.");
       this.fault = faultIn(this.rows ?? []);
       if (!this.fault) await this.owner.save(rule);
     } catch (error) {

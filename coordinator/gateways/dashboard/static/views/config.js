@@ -8,9 +8,9 @@ import {
   showDrafts,
 } from "../config/documents.js";
 import { effects, reportChange } from "../config/effect.js";
-import { fileOf, pathOf, prefixOf, ROOT } from "../config/names.js";
-import { textOfValue } from "../config/preview.js";
-import { changedAt, readReports, showPrograms } from "../config/programs.js";
+import { DEFAULTS, fileOf, pathOf, prefixOf, ROOT } from "../config/names.js";
+import { showPreview, textOfValue } from "../config/preview.js";
+import { readReports, showPrograms } from "../config/programs.js";
 import { rolloutButtons } from "../config/rollout.js";
 import { applicationTable } from "../config/table.js";
 import { caution, confirmChange } from "../confirm.js";
@@ -27,20 +27,17 @@ import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
 import { mayReadAll, mayWrite, mayWriteAll, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
-import { showMissing } from "../server/secondary.js";
+import { secondary, showMissing } from "../server/secondary.js";
 import { SplitView } from "./split_view.js";
 
 const TABS = { documents: "Documents", values: "Values", programs: "Programs", history: "History" };
 /** How often the reports of programs are read. */
 const REPORTS_MS = 3000;
 const FAULTS_SHOWN = 5;
+const NEXT = "+next";
 const SHARED = "/config/application/";
-/** The profile and label of a document whose key does not name them. */
-const DEFAULTS = { profile: "default", label: "main" };
 
 const bytesOf = (text) => toUtf8(text ?? "");
-const reportsFor = (application, { tab, documents }) =>
-  readReports(application, tab === "programs", tab === "documents" ? documents : []);
 const linkToKey = (key) => linkTo("keys", { key: keyToUrl(keyFromText(key)) });
 
 export class ConfigView extends SplitView {
@@ -50,6 +47,8 @@ export class ConfigView extends SplitView {
     /** The diffs of the expanded history entries, by revision. */
     this.opened = /** @type {Map<number, import("../lib/dom.js").Child>} */ (new Map());
     this.begun = false;
+    /** How many pages of the history are shown. */
+    this.pages = 1;
     /** The pane of the opened document. */
     this.pane = /** @type {DocumentPane | null} */ (null);
     this.shortcuts.push({ keys: "e", does: "Edit the document", run: () => this.pane?.edit() });
@@ -75,11 +74,16 @@ export class ConfigView extends SplitView {
     return textOf(this.parameters.profile) || DEFAULTS.profile;
   }
 
+  get chosenLabel() {
+    return textOf(this.parameters.label) || DEFAULTS.label;
+  }
+
   /** @param {import("../routes.js").Route} route */
   show(route) {
     if (route.name !== this.name) {
       this.opened.clear();
       this.begun = false;
+      this.pages = 1;
     }
     const file = route.name && keyFromUrl(route.parameters.document ?? "");
     const key = file && prefixOf(route.name) + file;
@@ -127,13 +131,17 @@ export class ConfigView extends SplitView {
       reports: /** @type {any} */ (null),
       documents: [],
       merged: null,
+      /** The names of the profiles, by label. */
+      choices: /** @type {any} */ ({ labels: {} }),
       refused: "",
       /** The prefixes that this tab needs and the user may not read. */
       lacking: [prefix, ...(tab === "values" ? [SHARED] : [])].filter((each) => !mayReadAll(each)),
       changes: /** @type {any[]} */ ([]),
+      /** The revision before which there are older changes, if there are any. */
+      before: undefined,
     };
     await this.#readTab(item, path);
-    item.reports = await reportsFor(name, item);
+    item.reports = await readReports(name, tab);
     return item;
   }
 
@@ -145,13 +153,23 @@ export class ConfigView extends SplitView {
       if (tab === "documents" || tab === "programs") item.lacking = [];
       if (item.lacking.length) return;
       if (tab === "history") {
-        item.changes = (await read(`${path}/history`)).changes;
+        for (let page = 0; page < this.pages && (!page || item.before); page++) {
+          const { changes, before } = await read(`${path}/history`, { before: item.before });
+          item.changes.push(...changes);
+          item.before = before;
+        }
         if (!this.begun && item.changes.length) this.#toggle(item.changes[0].revision);
         this.begun = true;
       }
       if (tab === "values") {
+        item.choices = await secondary(
+          "The list of profiles",
+          read(`${path}/profiles`),
+          item.choices,
+        );
         item.merged = await read(`${path}/merged`, {
           profile: encodeURIComponent(this.profile),
+          label: encodeURIComponent(this.chosenLabel),
           masks: true,
         });
       }
@@ -167,7 +185,7 @@ export class ConfigView extends SplitView {
     const { item, loads } = this;
     if (this.showsTable && (loads.shown === loads.begun || this.failure)) this.load();
     if (!item) return;
-    const reports = await reportsFor(this.name, item);
+    const reports = await readReports(this.name, item.tab);
     item.reports = reports.missing ? { ...item.reports, missing: reports.missing } : reports;
     this.draw();
   }
@@ -273,8 +291,6 @@ export class ConfigView extends SplitView {
 
   #documents() {
     const { documents, reports } = this.item;
-    const { known, faults, refusing } = reports;
-    const refused = (document) => (known && !faults.length ? 0 : refusing.get(changedAt(document)));
     if (!documents.length) {
       return h("p", { class: "empty" }, "This application has no documents at the moment.");
     }
@@ -291,7 +307,7 @@ export class ConfigView extends SplitView {
             label !== DEFAULTS.label && below("label ", inLine(label)),
           ],
         },
-        { title: "State", cell: (each) => stateOf(each, refused(each)) },
+        { title: "State", cell: (each) => stateOf(each, reports.uses[each.key]) },
         { title: "Profile", cell: ({ profile }) => inLine(profile) },
         { title: "Changed", cell: ({ time }) => ago(time), kind: "short" },
         { title: "By", cell: ({ author }) => author && inLine(author) },
@@ -342,31 +358,34 @@ export class ConfigView extends SplitView {
   // --- what programs get ----------------------------------------------------------------------------
 
   #values() {
-    const { merged, refused, documents } = this.item;
-    const profiles = [...new Set([DEFAULTS.profile, ...documents.map((each) => each.profile)])];
+    const { merged, refused, choices } = this.item;
+    const labels = new Map(Object.entries(choices.labels));
+    const choice = (title, names, chosen, wanted) =>
+      names.length > 1 &&
+      h(
+        "div",
+        { class: "choice names", role: "group", "aria-label": title },
+        h("span", { class: "quiet" }, title),
+        names.map((name) => {
+          const [label, profile] = wanted(name).map(encodeURIComponent);
+          const link = this.linkTo(this.name, {
+            show: "values",
+            label: label === DEFAULTS.label ? null : label,
+            profile,
+          });
+          return h(
+            "button",
+            { type: "button", "aria-pressed": name === chosen, onclick: () => go(link) },
+            inLine(name),
+          );
+        }),
+      );
+    const { chosenLabel: label, profile } = this;
+    const kept = (name) => (labels.get(name).includes(profile) ? profile : DEFAULTS.profile);
     return [
-      profiles.length > 1 &&
-        h(
-          "div",
-          { class: "choice", role: "group", "aria-label": "Profile" },
-          profiles.map((profile) =>
-            h(
-              "button",
-              {
-                type: "button",
-                "aria-pressed": profile === this.profile,
-                onclick: () =>
-                  go(
-                    this.linkTo(this.name, {
-                      show: "values",
-                      profile: encodeURIComponent(profile),
-                    }),
-                  ),
-              },
-              inLine(profile),
-            ),
-          ),
-        ),
+      showMissing(choices.missing),
+      choice("Label", [...labels.keys()], label, (name) => [name, kept(name)]),
+      choice("Profile", labels.get(label) ?? [], profile, (name) => [label, name]),
       refused && h("p", { class: "fault", role: "alert" }, inLine(refused)),
       merged && this.#properties(merged),
     ];
@@ -414,10 +433,15 @@ export class ConfigView extends SplitView {
   // --- history --------------------------------------------------------------------------------------
 
   #history() {
-    const { changes } = this.item;
-    if (!changes.length) return h("p", { class: "empty" }, "No earlier versions are kept.");
+    const { changes, before } = this.item;
+    if (!changes.length && !before)
+      return h("p", { class: "empty" }, "No earlier versions are kept.");
     const writable = mayWriteAll(this.prefix);
-    return h(
+    const showOlder = () => {
+      this.pages += 1;
+      this.load();
+    };
+    const list = h(
       "ol",
       { class: "history" },
       changes.map((each, index) => {
@@ -461,6 +485,12 @@ export class ConfigView extends SplitView {
         );
       }),
     );
+    return [
+      list,
+      before
+        ? h("p", null, h("button", { type: "button", onclick: showOlder }, "Show older changes"))
+        : h("p", { class: "quiet" }, "No older changes are kept."),
+    ];
   }
 
   /** Expands or collapses the diff of a revision. */
@@ -506,13 +536,23 @@ export class ConfigView extends SplitView {
         .filter(({ key }) => key in plan.properties)
         .map(({ key, before, after }) => ({ key, before: after, after: before }));
       if (!turned.length) throw new Error(["There is nothing to roll back.", ...ended].join(" "));
-      const names = [...new Set(Object.values(plan.properties).flat())];
+      const withdrawn = plan.deleted
+        .filter((key) => key.endsWith(NEXT))
+        .map((key) => `The rollout of ${fileOf(key).slice(0, -NEXT.length)} is withdrawn.`);
       return {
         title: `Roll back to revision ${number(revision)}?`,
         text: gap,
         details: [
-          ended.map((text) => caution(inLine(text))),
-          names.length > 0 && h("p", null, "Properties that change: ", inLine(names.join(", "))),
+          [...ended, ...withdrawn].map((text) => caution(inLine(text))),
+          h(
+            "p",
+            null,
+            prefixOf(name) === SHARED
+              ? "The applications' own documents stay as they are."
+              : ["Shared settings, below ", h("code", null, SHARED), ", stay as they are."],
+            " So programs may get other values than they had at that revision.",
+          ),
+          () => showPreview(plan.preview, name, "After the rollback"),
           h("p", null, "This changes ", counted(turned.length, "document"), ", in one step:"),
           h("div", null, showDifferences(turned)),
         ],
@@ -533,20 +573,20 @@ export class ConfigView extends SplitView {
   }
 }
 
-function stateBadge({ error, next }, refused) {
+function stateBadge({ error, next }, using, refusing) {
   if (error) return badge("unreadable", "bad");
-  if (refused) return badge("refused", "bad");
+  if (refusing) return badge("refused", "bad");
   if (next) return badge("rolling out", "warning");
-  return refused === 0 ? badge("in use", "good") : badge("readable");
+  return using ? badge("in use", "good") : badge("readable");
 }
 
 /**
  * Returns the badges that say whether programs can use a document, and whether it has a schema.
  * @param {any} document
- * @param {number | undefined} refused The number of programs that refuse the document's last change, if it is known.
+ * @param {{using?: number, refusing?: number}} [use] How many programs use and refuse the document.
  */
-const stateOf = ({ error, next, schema }, refused) => [
-  stateBadge({ error, next }, refused),
+const stateOf = ({ error, next, schema }, { using = 0, refusing = 0 } = {}) => [
+  stateBadge({ error, next }, using, refusing),
   schema && [
     " ",
     h(
@@ -556,7 +596,7 @@ const stateOf = ({ error, next, schema }, refused) => [
     ),
   ],
   error && below(inLine(error)),
-  !!refused && below(`by ${counted(refused, "program")}`),
+  refusing > 0 && below(`by ${counted(refusing, "program")}`),
 ];
 
 /** Returns the changed lines of each document. */

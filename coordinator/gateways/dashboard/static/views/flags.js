@@ -1,5 +1,6 @@
 /** Feature flags: who gets which value, a rollout to a share of the users, and a switch for each flag. */
 
+import { fillIn } from "../access/form.js";
 import { changeButton, readOnly } from "../controls.js";
 import { showGroups } from "../flags/groups.js";
 import { FlagList, pathOf, PREFIX } from "../flags/list.js";
@@ -20,7 +21,7 @@ import { flagTable, statusBadge } from "../flags/table.js";
 import { Trial } from "../flags/trial.js";
 import { showValue } from "../keys/value.js";
 import { toUtf8 } from "../lib/bytes.js";
-import { ask, attempt, percentIn } from "../lib/dialog.js";
+import { attempt, percentIn } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { stringify } from "../lib/json.js";
@@ -101,20 +102,16 @@ export class FlagsView extends SplitView {
   }
 
   async #create() {
-    const answer = await ask(
+    const created = await fillIn(
       "New flag",
-      "It is off for everybody at first. Programs ask for it by its name.",
       "Create",
-      { fields: [{ name: "name", label: "Name", placeholder: "new-checkout", code: true }] },
+      ({ text }) => [
+        h("p", null, "It is off for everybody at first. Programs ask for it by its name."),
+        text("Name", "name", { class: "code", placeholder: "new-checkout" }),
+      ],
+      ({ name }) => createFlag(name.trim()),
     );
-    if (!answer?.name) return;
-    const definition = { variants: { on: true, off: false }, defaultVariant: "off" };
-    const created = await attempt(() =>
-      change("PUT", pathOf(answer.name), definition, undefined, {
-        headers: { "If-None-Match": "*" },
-      }),
-    );
-    if (created) go(this.linkTo(answer.name));
+    if (created) go(this.linkTo(created));
   }
 
   #editRule() {
@@ -393,6 +390,26 @@ export class FlagsView extends SplitView {
         ),
       rollout && this.#plan(rollout),
     );
+  }
+}
+
+/** Creates a flag that is off, and returns its name. Throws an error that says what to change about the name. */
+async function createFlag(name) {
+  const definition = { variants: { on: true, off: false }, defaultVariant: "off" };
+  const mistake = (text) => new Error(`Name: ${text}`);
+  try {
+    // The name is checked in a parameter first, because a browser would resolve a path that ends with `..`.
+    const query = { key: encodeURIComponent(name) };
+    const { fault } = await change("POST", "/check/flag", definition, query, { readOnly: true });
+    if (fault?.startsWith("the name "))
+      throw mistake(`${fault}. Use a name such as new-checkout or shop/banner.`);
+    await change("PUT", pathOf(name), definition, undefined, { headers: { "If-None-Match": "*" } });
+    return name;
+  } catch (error) {
+    const { status, message } = /** @type {import("../server/api.js").Failure} */ (error);
+    if (status === 412) throw mistake(`the flag ${name} exists already. Choose another name.`);
+    if (status === 403) throw mistake(`${message}. Choose another name, or ask for that right.`);
+    throw error;
   }
 }
 

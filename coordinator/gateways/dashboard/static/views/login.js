@@ -1,10 +1,31 @@
-/** The login form, for clusters that have authentication on. */
+/** The login form and the question before a logout, for clusters that have authentication on. */
 
+import { showForm } from "../lib/dialog.js";
 import { h, render } from "../lib/dom.js";
-import { logIn } from "../server/account.js";
+import { hasDraftsElsewhere, listDrafts } from "../lib/drafts.js";
+import { logIn, logOut } from "../server/account.js";
 import { beginSignOn, isSignOnOffered, signOn } from "../server/sign_on.js";
 
 const RETRY_MS = 2000;
+
+/** Logs out. That clears every tab, so it asks first if any of them has unsaved changes. */
+export async function askAndLogOut() {
+  const unsaved = [
+    ...listDrafts(),
+    ...(hasDraftsElsewhere() ? ["what you typed in another tab"] : []),
+  ];
+  const content = [
+    h("p", null, "Logging out discards your unsaved changes:"),
+    h(
+      "ul",
+      null,
+      unsaved.map((each) => h("li", null, each)),
+    ),
+  ];
+  const options = { danger: true, wary: true };
+  if (!unsaved.length || (await showForm("Log out?", content, "Discard and log out", options)))
+    logOut();
+}
 
 export class LoginView {
   /** @param {HTMLElement} main */
