@@ -5,7 +5,8 @@ that the program reads and that changed between its last report and its first re
 """
 
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections import Counter
+from collections.abc import AsyncIterator
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -15,7 +16,7 @@ from coordinator.features.configuration.changes import Fault
 from coordinator.features.configuration.effect import ERROR_CHARACTERS_MAX
 from coordinator.features.configuration.endpoints import ApplicationPath, by_application
 from coordinator.features.configuration.reading import readable_keys, visible_keys
-from coordinator.features.configuration.refresh_records import Record, refreshed_instances
+from coordinator.features.configuration.refresh_records import NO_KEYS, Record, refreshed_instances
 from coordinator.features.configuration.reports import Reports, keys_of
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
@@ -31,7 +32,7 @@ from coordinator_common.configuration.keys import (
     Place,
     prefix_of,
 )
-from coordinator_common.configuration.reports import UNRESOLVED, Report, Version
+from coordinator_common.configuration.reports import UNRESOLVED, Report
 from coordinator_common.configuration.rollouts import NEXT
 from coordinator_common.configuration.sources import Request
 
@@ -74,16 +75,24 @@ class _Count:
         self._documents = found.get(application, [])
         self._uses = {kv.key: DocumentUse() for _, kv in self._documents}
         loaded: dict[tuple[str, str, tuple[str, ...], str], int] = {}
+        programs = Counter[tuple[str, tuple[str, ...], str, int]]()
         async for name, _, report in self._records(Report):
-            revision = await self._note_use(name, report.profiles, report.label, report.versions)
+            revision = report.versions.get(application, NO_KEYS).revision
+            programs[name, report.profiles, report.label, revision] += 1
             program = name, report.instance, report.profiles, report.label
             loaded[program] = min(revision, loaded.get(program, revision))
         for name in list(catalog.services()) if application == SHARED else [application]:
             await self._slicer.step()
             # The profiles and label of a Spring program are not known.
             for instance in refreshed_instances(catalog, name):
+                await self._slicer.step()
                 record = Record.read(system.state.get(record_key(instance.service, instance.id)))
-                await self._note_use(name, (DEFAULT_PROFILE,), DEFAULT_LABEL, record.versions)
+                programs[name, (), "", record.versions.get(application, NO_KEYS).revision] += 1
+        for (name, profiles, label, revision), count in programs.items():
+            await self._slicer.step()
+            for kv in await self._read(name, profiles, label):
+                if kv.mod_revision <= revision:
+                    self._uses[kv.key].using += count
         async for name, kv, fault in self._records(Fault):
             if not fault.error.startswith(UNRESOLVED):
                 since = loaded.get((name, fault.instance, tuple(fault.profiles), fault.label))
@@ -96,17 +105,6 @@ class _Count:
     ) -> AsyncIterator[tuple[str, KeyValue, RecordT]]:
         parts = self._call.node.rights.within(Access.READ, keys_of(self._application, kind))
         return self._reports.records(parts, kind)
-
-    async def _note_use(
-        self, name: str, profiles: tuple[str, ...], label: str, versions: Mapping[str, Version]
-    ) -> int:
-        """Counts a program of the application `name`, and returns the newest revision that it has loaded."""
-        await self._slicer.step()
-        version = versions.get(self._application)
-        revision = 0 if version is None else version.revision
-        for kv in await self._read(name, profiles, label):
-            self._uses[kv.key].using += kv.mod_revision <= revision
-        return revision
 
     async def _blamed(self, name: str, fault: Fault, since: int | None, began: int) -> list[bytes]:
         """Returns the keys that cause a fault, which a program has had from the revision `began`."""

@@ -16,6 +16,7 @@ const OUTDATED = ["OUTDATED", "REVISION_MISMATCH", "SOURCE_CHANGED", "COMPACTED"
  * @property {string} action The label of the button that confirms.
  * @property {boolean} [danger]
  * @property {boolean} [wide]
+ * @property {boolean} [wary] Whether the focus starts at the top, so that a long preview opens at its beginning.
  * @property {import("./lib/dialog.js").Field[]} [fields]
  * @property {string | number | null} etag The entity tag or revision of what is shown. It is null only if the route
  *   takes its condition in the request itself.
@@ -65,7 +66,11 @@ export async function confirmChange(name, load, failed = showFailure) {
         details,
         mistake && h("p", { class: "fault", role: "alert" }, mistake),
       );
-      const values = await showForm(title, content, action, { ...options, typed, wary: again });
+      const values = await showForm(title, content, action, {
+        ...options,
+        typed,
+        wary: again || options.wary,
+      });
       if (!values) return false;
       const headers = etag === null ? undefined : { "If-Match": `"${etag}"` };
       try {

@@ -158,3 +158,14 @@ async def test_faults_of_programs(rest: Rest) -> None:
     await write(rest, f"{faults_of('orders')}1", json.dumps(report))
     await write(rest, f"{faults_of('orders')}2", "strange")
     assert (await rest.get("/config/orders/faults")).json["faults"] == [report | {"since_ms": 0}]
+
+
+async def test_history_leads_page_by_page_to_a_true_first_difference(rest: Rest) -> None:
+    revisions = [(await rest.put(f"/keys{KEY}", b"n: %d" % n)).json["revision"] for n in range(4)]
+    newer = (await rest.get("/config/orders/history?limit=2")).json
+    older = (await rest.get(f"/config/orders/history?limit=2&before={newer['before']}")).json
+    assert [each["revision"] for each in newer["changes"] + older["changes"]] == revisions[::-1]
+    assert "before" not in older
+    start = revisions[0] - 1
+    first = (await rest.get(f"/config/orders/diff?from={start}&to={revisions[0]}")).json
+    assert first["differences"] == [{"key": KEY, "after": "n: 0"}]

@@ -558,6 +558,7 @@ export class ConfigView extends SplitView {
         ],
         action: "Roll back",
         wide: true,
+        wary: true,
         etag,
         apply: async (write) => {
           const written = await write("POST", `${path}/rollback`, { revision });

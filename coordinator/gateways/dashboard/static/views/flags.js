@@ -401,8 +401,8 @@ async function createFlag(name) {
     // The name is checked in a parameter first, because a browser would resolve a path that ends with `..`.
     const query = { key: encodeURIComponent(name) };
     const { fault } = await change("POST", "/check/flag", definition, query, { readOnly: true });
-    if (fault?.startsWith("the name "))
-      throw mistake(`${fault}. Use a name such as new-checkout or shop/banner.`);
+    const [, cause] = /^the name (.*)/s.exec(fault ?? "") ?? [];
+    if (cause) throw mistake(`${cause}. Use a name such as new-checkout or shop/banner.`);
     await change("PUT", pathOf(name), definition, undefined, { headers: { "If-None-Match": "*" } });
     return name;
   } catch (error) {
