@@ -1,0 +1,45 @@
+"""`behind` counts the revisions that wait for a webhook, whatever its state."""
+
+from coordinator.features.webhooks import behind
+from coordinator.features.webhooks.definitions import read_progress, read_webhook
+from coordinator.state.commands import Compact
+from tests.support.waiting import until
+from tests.unit.features.webhooks.conftest import Stage, Target
+
+
+async def test_only_undelivered_changes_of_its_keys_count(
+    stage: Stage, target: Target, monkeypatch
+) -> None:
+    monkeypatch.setattr(behind, "PAGE", 2)
+    node, id = stage.bus.nodes[0], await stage.create(target)
+    webhook = read_webhook(node.state, id, node.limits)
+    for _ in range(2):
+        last = await stage.put("/a/x", "delivered")
+        await until(lambda last=last: target.bodies and target.bodies[-1]["revision"] >= last)
+        await stage.wait_accepted(len(target.bodies))
+        await stage.ask("PATCH", f"/{id}", {"paused": True})
+        await until(lambda last=last: read_progress(node.state, webhook).revision >= last)
+        for count in range(4):
+            await stage.put("/b/x", "unrelated")
+            assert (await stage.show(id))["behind"] == count
+            await stage.put("/a/x", "waits")
+        await stage.ask("PATCH", f"/{id}", {"paused": False})
+
+
+async def test_the_keys_of_webhooks_do_not_count(
+    stage: Stage, target: Target
+) -> None:
+    id = await stage.create(target, prefix="/system/webhooks/")
+    assert (await stage.ask("PATCH", f"/{id}", {"paused": True}))["behind"] == 0
+
+
+async def test_compacted_revisions_all_count(stage: Stage, target: Target) -> None:
+    id = await stage.create(target)
+    await stage.ask("PATCH", f"/{id}", {"paused": True})
+    compacted = await stage.put("/a/x", "lost")
+    assert (await stage.show(id))["behind"] == 1
+    await stage.propose(Compact(compacted))
+    await stage.put("/b/x", "unrelated")
+    await stage.put("/a/x", "waits")
+    found = await stage.show(id)
+    assert found["behind"] == compacted - found["revision"] + 1
