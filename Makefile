@@ -90,8 +90,9 @@ programs: ## Install the Debian packages that tests need, if they are missing; t
 cfssl etcd kubelet-tools memcached patroni podman-tools qemu zookeeper:
 	@scripts/install-debian $@
 
-browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard
+browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium and Firefox, for the tests of the dashboard
 	@scripts/install-debian chromium
+	@scripts/install-debian firefox-esr || true
 
 fuzzers: $(FUZZ_INSTALLED)
 

@@ -157,6 +157,14 @@ def test_ending_the_session_of_a_node_warns(page, client, authority, nodes):
         assert values.get(timeout=60) == "afterwards"
 
 
+def test_deleting_a_user_says_that_its_sessions_end(page, client, nodes):
+    nodes.wait_accounts()
+    client.add_user("ann")
+    page.goto("/#/access?user=ann")
+    page.get_by_role("button", name="Delete").click()
+    page.get_by_role("dialog").get_by_text("Its sessions expire, with their locks").wait_for()
+
+
 def test_the_filter_for_locks_finds_every_holder(page, client):
     with ExitStack() as stack:
         for number in range(5):

@@ -15,6 +15,8 @@ REASONS = (
     "grpcio's server ",
     # A defect of grpcio that depends on which tests the process has run before.
     "gRPC made all children crash",
+    # `make browser` installs it, but few systems other than Debian have this package.
+    "Firefox is missing",
     # No installation can provide these.
     "there is no IPv6",
     "can't create a network namespace",

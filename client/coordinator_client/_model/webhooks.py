@@ -52,7 +52,7 @@ class Webhook:
     revision: int
     """The revision up to which all changes have been delivered. This number may be about a second out of date."""
     behind: int
-    """How many revisions the cluster is ahead of `revision`; 0 if no change is waiting to be delivered."""
+    """How many revisions have changes that wait to be delivered. Compacted revisions all count."""
     error: str
     """Why the last request failed."""
     failing_since: datetime | None

@@ -133,8 +133,8 @@ class WebhookReply(Struct, kw_only=True):
     behind: Annotated[
         int,
         Meta(
-            description="The number of revisions by which the webhook is behind the cluster, or 0 if there is "
-            "nothing to deliver."
+            description="The number of revisions with changes that wait to be delivered, also while the webhook is "
+            "paused. Revisions that are compacted, or whose keys the user may not read, all count."
         ),
     ]
     error: (

@@ -16,6 +16,7 @@ import msgspec
 from coordinator.access.changes import change
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid, permission_denied
+from coordinator.features.webhooks.behind import WaitingRevisions
 from coordinator.features.webhooks.definitions import (
     ALL_DEFINITIONS,
     Progress,
@@ -50,6 +51,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import RangeResult, TxnResult
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import StuckWebhook
 from coordinator_common.services.check_definitions import InvalidCheck
@@ -83,7 +85,7 @@ class Report(NamedTuple):
     progress: Progress
     state: State
     behind: int
-    """The number of revisions by which the webhook is behind, or 0 if there is nothing to deliver."""
+    """The number of revisions that wait to be delivered."""
     retry_ms: int
     """The time until which the target has asked the webhook to wait, or 0 if the webhook is not waiting."""
 
@@ -98,12 +100,13 @@ class WebhookManager:
         self._limits = host.settings.limits
         self._settings = host.settings.of(WebhookSettings)
         self._testing: set[str] = set()
+        self._waiting = WaitingRevisions(self._node, self._settings.webhooks_max)
 
     async def list_all(self, client: Client) -> list[Report]:
         """Returns the webhooks that the user may see."""
         await _read(client)
         found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
-        return [self._report(each) for each in found if _may_see(client.node, each)]
+        return [await self._report(client, each) for each in found if _may_see(client.node, each)]
 
     def holdings(self, users: Iterable[str]) -> tuple[str, int, int, Counter[str]]:
         """Returns what `doctor` and the metrics need to warn before `webhooks_max`, or a share of it, is reached."""
@@ -115,19 +118,19 @@ class WebhookManager:
         """Yields the webhooks of all users that fail, or that status 410 has paused."""
         state, now_ms = self._node.state, self._node.clock.now_ms()
         for each in read_webhooks(state, self._limits, self._settings.webhooks_max):
-            report = self._report(each)
-            if report.state == "failing" or each.definition.gone:
+            progress = read_progress(state, each)
+            if _state_of(each, progress) == "failing" or each.definition.gone:
                 yield StuckWebhook(
                     id=each.id,
                     owner=each.owner if state.accounts.owns(each.owner, each.owned_at) else "",
-                    failing_s=max(now_ms - report.progress.failing_since_ms, 0) / 1000,
+                    failing_s=max(now_ms - progress.failing_since_ms, 0) / 1000,
                     gone=each.definition.gone,
                 )
 
     async def show(self, client: Client, id: str) -> Report:
         """Returns a webhook."""
         await _read(client)
-        return self._report(self._find(client, id))
+        return await self._report(client, self._find(client, id))
 
     async def create(
         self,
@@ -159,7 +162,7 @@ class WebhookManager:
             client.check()
             if await self._create(client, id, definition):
                 self._record(client, "create webhook", id, url, paused=False)
-                return self._report(self._find(client, id))
+                return await self._report(client, self._find(client, id))
         raise _busy(_CHANGED)
 
     async def change(self, client: Client, id: str, paused: bool | None, url: str | None) -> Report:
@@ -181,7 +184,7 @@ class WebhookManager:
             condition = unchanged(put.key, webhook.changed)
             if (await self._run(client, Txn((condition,), (put,)))).succeeded:
                 self._record(client, "change webhook", id, url_now, paused=paused_now)
-                return self._report(self._find(client, id))
+                return await self._report(client, self._find(client, id))
         raise _busy(_CHANGED)
 
     async def test(self, client: Client, id: str, deadline_s: float | None = None) -> Sent:
@@ -240,14 +243,22 @@ class WebhookManager:
             raise RequestError(Status.NOT_FOUND, "WEBHOOK_NOT_FOUND", message)
         return webhook
 
-    def _report(self, webhook: Webhook) -> Report:
+    async def _report(self, client: Client, webhook: Webhook) -> Report:
         progress = read_progress(self._node.state, webhook)
         retry_ms = progress.retry_ms_of(webhook)
+        if client.node.rights.missing(Range(webhook.selector)) is None:
+            slicer = TimeSlicer(client.node.user)
+            behind = await self._waiting.count(
+                webhook.id, webhook.selector, progress.revision, slicer
+            )
+        else:
+            # An owner who has lost the right to read the keys must not learn how often they change.
+            behind = self._node.state.revision - progress.revision
         return Report(
             webhook,
             progress,
-            "paused" if webhook.definition.paused else "failing" if progress.error else "active",
-            self._node.state.revision - progress.revision if progress.waiting else 0,
+            _state_of(webhook, progress),
+            max(behind, 0),
             retry_ms if retry_ms > self._node.clock.now_ms() else 0,
         )
 
@@ -320,6 +331,10 @@ class WebhookManager:
         self._audit.record(
             msgspec.structs.replace(event, user=client.node.user, client=client.address)
         )
+
+
+def _state_of(webhook: Webhook, progress: Progress) -> State:
+    return "paused" if webhook.definition.paused else "failing" if progress.error else "active"
 
 
 def _may_see(node: UserNode, webhook: Webhook) -> bool:

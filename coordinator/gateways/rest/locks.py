@@ -156,8 +156,8 @@ class LockReader:
         """Returns locks, semaphores and elections with their holders and waiters, a page at a time.
 
         `search` finds locks by their path. `text` also finds them by their kind, or by the `value`, `session` or
-        `author` of a holder that the reply lists in `contenders`. The list includes locks that were taken by clients of
-        etcd, ZooKeeper and Consul. The node recognises these locks by the typical keys that such clients create.
+        `author` of any holder; such holders come first in `contenders`. The list includes locks that were taken by
+        clients of etcd, ZooKeeper and Consul. The node recognises these locks by the typical keys that they create.
         """
         node, after = call.node, position_of(query.next)
         node.require_user()
@@ -179,8 +179,10 @@ class LockReader:
             places = [] if found.more else list(lock_queues.places(queues[path], found.kvs))
             if not places:
                 continue
-            lock = _lock(queues[path], places, query)
-            if not _is_found(lock, query.text):
+            wanted = await _holders_with(query.text, places, slicer)
+            lock = _lock(queues[path], places, wanted, query)
+            kinds = lock.kind, lock.interface, f"{lock.kind} ({lock.interface})"
+            if not wanted and not finds(query.text, [lock.path], kinds):
                 continue
             room -= len(msgspec.json.encode(lock))
             if len(reply.locks) == query.limit or (reply.locks and room < 0):
@@ -247,9 +249,9 @@ class LockReader:
                 await slicer.step()
 
 
-def _lock(queue: Queue, places: list[Place], query: LocksQuery) -> Lock:
+def _lock(queue: Queue, places: list[Place], first: set[bytes], query: LocksQuery) -> Lock:
     holders = sum(place.holds for place in places)
-    ordered = sorted(places, key=lambda place: not place.holds)
+    ordered = sorted(places, key=lambda place: (not place.holds, place.kv.key not in first))
     if query.session is not None:
         session = session_id(int(query.session))
         ordered = [place for place in ordered if place.kv.session == session]
@@ -264,12 +266,16 @@ def _lock(queue: Queue, places: list[Place], query: LocksQuery) -> Lock:
     )
 
 
-def _is_found(lock: Lock, search: str) -> bool:
-    texts = [lock.path]
-    for each in lock.contenders:
-        if each.holds:
-            texts += each.value, each.session or "", each.author or ""
-    return finds(search, texts, (lock.kind, lock.interface, f"{lock.kind} ({lock.interface})"))
+async def _holders_with(text: str, places: list[Place], slicer: TimeSlicer) -> set[bytes]:
+    """Returns the keys of the holders that a search text finds."""
+    found = set()
+    for place in places:
+        if text and place.holds:
+            each = _contender(place)
+            if finds(text, (each.value, each.session, each.author or "")):
+                found.add(place.kv.key)
+            await slicer.step()
+    return found
 
 
 def _contender(place: Place) -> Contender:

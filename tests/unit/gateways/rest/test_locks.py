@@ -84,6 +84,14 @@ async def test_pages_and_filters(rest: Rest, monkeypatch) -> None:
     assert [(each["session"], each["holds"]) for each in lock["contenders"]] == [(waiter, False)]
 
 
+async def test_a_text_finds_every_holder_and_lists_it_first(rest: Rest) -> None:
+    for key in "read-a", "read-b", "write-c":
+        await enter(rest, f"/locks/x/{key}")
+    (lock,) = (await listed(rest, "text=READ-B&contenders=1"))["locks"]
+    assert [each["value"] for each in lock["contenders"]] == ["/locks/x/read-b"]
+    assert not (await listed(rest, "text=write-c"))["locks"]
+
+
 async def test_a_lock_with_too_many_keys_is_left_out_and_reported(rest: Rest, monkeypatch) -> None:
     monkeypatch.setattr(locks, "KEYS_MAX", 2)
     for number in range(2):

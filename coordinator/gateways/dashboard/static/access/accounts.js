@@ -6,7 +6,7 @@ import { below } from "../lib/table.js";
 import { number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { account, isRoot } from "../server/account.js";
-import { filters, nothing } from "../views/listing.js";
+import { filters } from "../views/listing.js";
 
 /** The maximum number of items that one table cell lists. */
 const LINES = 5;
@@ -31,9 +31,6 @@ export const headOf = (noun, limited, add) => (listing) => [
     ? filters(listing.search(`Filter ${noun}s`), rootButton(`Add a ${noun}`, add))
     : h("p", { class: "quiet" }, limited),
 ];
-
-export const none = (listing, noun) =>
-  nothing(listing.text("search") ? "Nothing matches this filter." : `No ${noun}s.`);
 
 /** Returns a line for each of the first `LINES` items, and a count of the rest. */
 export const lines = (items, line) => [

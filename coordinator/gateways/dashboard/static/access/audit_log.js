@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import { badge, below, table } from "../lib/table.js";
 import { counted, inLine, number, when } from "../lib/text.js";
+import { linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
 import { read } from "../server/api.js";
 import { connection } from "../server/connection.js";
@@ -26,13 +27,15 @@ const resultOf = ({ result, count, since }) => [
 ];
 
 /** Returns a note that names the node of this log, and links to the logs of the other members. */
-function scopeOf(node) {
+function scopeOf(node, { path, parameters }) {
+  // The filters apply to the other logs too, but the page does not.
+  const route = linkTo(path, { ...parameters, pages: null });
   const others = (connection.value.cluster?.members ?? []).filter(
     ({ name, address }) => name !== node && address,
   );
   const link = ({ name, address }, index) => [
     index > 0 && ", ",
-    h("a", { href: `${location.protocol}//${address}/${location.hash}` }, name),
+    h("a", { href: `${location.protocol}//${address}/${route}` }, name),
   ];
   return h(
     "p",
@@ -66,7 +69,7 @@ export const AUDIT_LOG = {
     ),
   read: (listing) => read("/audit", listing.query(...FILTERS)),
   draw: ({ node, entries, damaged, next }, listing) => [
-    scopeOf(node),
+    scopeOf(node, listing),
     damaged > 0 &&
       h("p", { class: "caution" }, `${counted(damaged, "line")} of this part can't be read.`),
     entries.length > 0

@@ -83,7 +83,7 @@ const remove = (kind, subject, changed) =>
     if (!quota) throw new Error("The quota has been deleted meanwhile.");
     return {
       title: `Delete the quota of ${textOf(quota)}`,
-      text: "Only fair shares limit it then.",
+      text: "Fair shares and any other quotas still apply.",
       details: showLimits(quota),
       action: "Delete",
       danger: true,

@@ -8,7 +8,7 @@ import { go, linkTo } from "../routes.js";
 import { change, read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
 import { serviceName } from "../server/service_names.js";
-import { backTo, nothing } from "../views/listing.js";
+import { asLeft, backTo, nothing } from "../views/listing.js";
 import {
   heading,
   headOf,
@@ -16,7 +16,6 @@ import {
   lines,
   linkWith,
   named,
-  none,
   rootButton,
   section,
 } from "./accounts.js";
@@ -87,7 +86,9 @@ const deleteRole = (role) =>
     details: showRights(found),
     action: "Delete",
     apply: (write) =>
-      write("DELETE", "/roles", undefined, named(role)).then(() => go(linkTo("access/roles"))),
+      write("DELETE", "/roles", undefined, named(role)).then(() =>
+        go(asLeft(linkTo("access/roles"))),
+      ),
   }));
 
 /** @param {import("./form.js").Fields} fields */
@@ -203,7 +204,7 @@ export const ROLES = {
             { title: "Role", cell: ({ name }) => h("a", { href: pageOf(name) }, inLine(name)) },
             { title: "Rights", cell: rightsOf },
           ])
-        : none(listing, "role"),
+        : listing.none("No roles."),
       listing.pager(next),
     ];
   },

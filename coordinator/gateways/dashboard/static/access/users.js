@@ -8,7 +8,7 @@ import { go, linkTo } from "../routes.js";
 import { account, isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { credentials } from "../server/credentials.js";
-import { backTo, nothing } from "../views/listing.js";
+import { asLeft, backTo, nothing } from "../views/listing.js";
 import {
   heading,
   headOf,
@@ -16,7 +16,6 @@ import {
   lines,
   linkWith,
   named,
-  none,
   rootButton,
   section,
 } from "./accounts.js";
@@ -85,13 +84,13 @@ const deleteUser = (user) =>
       found.signed_on
         ? "Its logins end at once, but it can sign on again while the access file gives it a role."
         : "Its logins and API tokens end at once, and its programs lose their access.",
-      " Its keys stay.",
+      " Its sessions expire, with their locks, instances and keys, except Consul's without a TTL. Its other keys stay.",
       await webhooksOf(user).catch(() => " Any webhooks that it owns stop."),
     ],
     details: showHoldings(found),
     action: "Delete",
     apply: (write) =>
-      write("DELETE", "/users", undefined, named(user)).then(() => go(linkTo("access"))),
+      write("DELETE", "/users", undefined, named(user)).then(() => go(asLeft(linkTo("access")))),
   }));
 
 async function giveRole({ name, roles: held }) {
@@ -272,7 +271,7 @@ export const USERS = {
           },
           { title: "More", cell: ({ name }) => linksOf(name), kind: "buttons" },
         ])
-      : none(listing, "user"),
+      : listing.none("No users."),
     listing.pager(next),
   ],
   item: {

@@ -39,7 +39,7 @@ function holdersOf({ holders, contenders }) {
   ];
 }
 
-const incompleteNote = ({ incomplete }) =>
+export const incompleteNote = ({ incomplete }) =>
   incomplete &&
   h("p", { class: "quiet" }, "Some may be missing, as sessions or locks have too many keys.");
 
@@ -88,11 +88,7 @@ export const LOCKS = {
           { title: "Held by", cell: holdersOf },
           { title: "Waiting", cell: waitingOf, kind: "number" },
         ])
-      : nothing(
-          listing.text("search")
-            ? "Nothing matches this filter."
-            : "No lock that you may read is held, and no election has a candidate.",
-        ),
+      : listing.none("No lock that you may read is held, and no election has a candidate."),
     listing.pager(found.next),
     incompleteNote(found),
   ],

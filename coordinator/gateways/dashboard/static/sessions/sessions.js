@@ -1,10 +1,11 @@
 /** The tab that lists sessions, shows the keys and locks of each, and lets the user end a session. */
 
-import { confirmChange, outdated } from "../confirm.js";
+import { caution, confirmChange, outdated } from "../confirm.js";
 import { changeButton } from "../controls.js";
 import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { keyIn, keyToUrl } from "../lib/keys.js";
+import { maskedText } from "../lib/secrets.js";
 import { below, clipped, clippedPairs, mappingOf, part, properties, table } from "../lib/table.js";
 import { counted, inLine, number, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
@@ -13,9 +14,9 @@ import { read } from "../server/api.js";
 import { secondary, showMissing } from "../server/secondary.js";
 import { serviceName } from "../server/service_names.js";
 import { interfaceName } from "../services/wording.js";
-import { backTo, filters, nothing } from "../views/listing.js";
+import { asLeft, backTo, filters, nothing } from "../views/listing.js";
 import { lockLink, sessionLink } from "./links.js";
-import { kindOf, roleOf } from "./locks.js";
+import { incompleteNote, kindOf, roleOf } from "./locks.js";
 
 const seconds = (value) => (value === null ? null : `${number(Number(value.toFixed(1)))} s`);
 const ttlOf = (session) => (session.has_ttl ? seconds(session.ttl_s) : "none");
@@ -38,9 +39,41 @@ const namesOfHeld = ({ locks }) =>
     .map(({ name }) => name)
     .join(", ");
 
+/** Returns the locks of a session, each with what the session's program has written about itself. */
+const locksOf = (found, nameOf = lockLink) => [
+  found.locks.length > 0 &&
+    table("Locks and elections", found.locks, ({ path }) => path, [
+      { title: "Name", cell: nameOf },
+      { title: "Kind", cell: kindOf },
+      { title: "Role", cell: (lock) => lock.contenders.map((own) => roleOf(lock, own)) },
+      { title: "As", cell: (lock) => lock.contenders.map((own) => clipped(maskedText(own.value))) },
+    ]),
+  found.next && h("p", { class: "quiet" }, `Only the first ${found.locks.length} are listed.`),
+  incompleteNote(found),
+];
+
+const WORK = { checks: "runs health checks", deliveries: "delivers webhooks" };
+
+/** Returns a warning if a session is one of the cluster's own. */
+function warningOf({ protocol, metadata: { member, purpose } }) {
+  if (protocol !== "cluster") return null;
+  if (!member) {
+    return caution(
+      "This is the cluster's own session, and it ends by itself. After a restore, such sessions keep locks closed ",
+      "until their former holders have given up, so ending one can let two programs hold a lock.",
+    );
+  }
+  return caution(
+    ["This is the own session of the node ", inLine(member), ", not that of a program. "],
+    `With it, the node ${WORK[purpose] ?? "does its share of the work"}. `,
+    "That work is interrupted until the nodes have divided it anew, and some of it may be repeated.",
+  );
+}
+
 const end = (id) =>
   confirmChange("end-session", async () => {
-    const { keys, etag } = await read(`/sessions/${id}`);
+    const session = await read(`/sessions/${id}`);
+    const { keys, etag } = session;
     const found = await readLocks(id);
     const held = namesOfHeld(found);
     return {
@@ -54,7 +87,18 @@ const end = (id) =>
         ],
         "This can't be undone.",
       ],
-      details: showMissing(found.missing),
+      details: [
+        warningOf(session),
+        properties([
+          ["User", inLine(session.user ?? "")],
+          ["Protocol", protocolOf(session)],
+          ["Metadata", clippedPairs(metadataOf(session))],
+          ["First key", session.first_key && h("code", null, clipped(session.first_key))],
+        ]),
+        locksOf(found, ({ name }) => clipped(name)),
+        showMissing(found.missing),
+      ],
+      wide: found.locks.length > 0,
       action: "End session",
       danger: true,
       etag,
@@ -63,7 +107,7 @@ const end = (id) =>
         if (namesOfHeld(await readLocks(id)) !== held) throw outdated();
         await write("DELETE", `/sessions/${id}`);
         notify(`Session ${id} has ended.`);
-        go(linkTo("sessions"));
+        go(asLeft(linkTo("sessions")));
       },
     };
   });
@@ -77,7 +121,7 @@ const SESSION = {
     const session = await read(`/sessions/${id}`);
     return { session, ...(await readLocks(id)) };
   },
-  draw: ({ session, locks }) => [
+  draw: ({ session, ...found }) => [
     h(
       "div",
       { class: "heading" },
@@ -96,15 +140,7 @@ const SESSION = {
       ["Grace after a disconnect", seconds(session.disconnect_grace_s)],
     ]),
     Object.keys(session.metadata).length > 0 && part("Metadata", mappingOf(metadataOf(session))),
-    locks.length > 0 &&
-      part(
-        "Locks and elections",
-        table("Locks and elections", locks, ({ path }) => path, [
-          { title: "Name", cell: lockLink },
-          { title: "Kind", cell: kindOf },
-          { title: "Role", cell: (lock) => lock.contenders.map((own) => roleOf(lock, own)) },
-        ]),
-      ),
+    (found.locks.length > 0 || found.incomplete) && part("Locks and elections", locksOf(found)),
     part("Keys", keysOf(session)),
   ],
 };
@@ -130,7 +166,7 @@ export const SESSIONS = {
   item: SESSION,
   head: (listing) =>
     filters(
-      listing.search("Id, user, protocol, metadata or key"),
+      listing.search("Id, user, protocol, metadata or first key"),
       !isRoot() && h("span", { class: "quiet" }, "Only your own sessions are listed."),
     ),
   read: (listing) => read("/sessions", { ...listing.query("search"), limit: 100 }),
@@ -153,7 +189,7 @@ export const SESSIONS = {
           { title: "Metadata", cell: (session) => clippedPairs(metadataOf(session)) },
           { title: "TTL", cell: ttlOf, kind: "number" },
         ])
-      : nothing(listing.text("search") ? "No session matches." : "No session is open."),
+      : listing.none("No session is open."),
     listing.pager(next),
   ],
 };

@@ -44,7 +44,10 @@ export class ChannelsView extends SplitView {
 
   /** @param {import("../routes.js").Route} route */
   show(route) {
-    if (route.name !== this.name) this.#listen(false);
+    if (route.name !== this.name) {
+      this.#listen(false);
+      this.messages = [];
+    }
     super.show(route);
   }
 
@@ -64,7 +67,9 @@ export class ChannelsView extends SplitView {
   }
 
   async readItem(name) {
-    return this.items?.find((each) => each.name === name) ?? { name, subscribers: 0, rate: 0 };
+    // A channel that is not listed is unused, unless the list is incomplete.
+    const unlisted = { name, subscribers: this.overview.more ? null : 0 };
+    return this.items?.find((each) => each.name === name) ?? unlisted;
   }
 
   describe({ rate, subscribers }) {
@@ -76,7 +81,8 @@ export class ChannelsView extends SplitView {
   }
 
   summary() {
-    return this.item && h("span", { class: "quiet" }, counted(this.item.subscribers, "subscriber"));
+    const count = this.item?.subscribers;
+    return count != null && h("span", { class: "quiet" }, counted(count, "subscriber"));
   }
 
   creation() {
@@ -90,7 +96,7 @@ export class ChannelsView extends SplitView {
       if (answer?.name) go(this.linkTo(answer.name));
     };
     return [
-      this.overview?.more && h("p", { class: "empty" }, "There are more channels than are listed."),
+      this.overview?.more && h("p", { class: "empty" }, "There are more channels or patterns than are listed and filtered here."),
       h("button", { type: "button", onclick: choose }, icon("add"), "Another channel"),
     ];
   }
@@ -194,6 +200,8 @@ export class ChannelsView extends SplitView {
       mayRead(key)
         ? this.chart.element
         : h("p", { class: "empty" }, `This needs the right to read /channels/${this.name}.`),
+      this.messages.length === MESSAGES_MAX &&
+        h("p", { class: "quiet" }, `The last ${MESSAGES_MAX} of ${number(this.received)} messages.`),
       (this.stream || this.messages.length > 0) && this.#messages(),
     ];
   }
@@ -204,6 +212,7 @@ export class ChannelsView extends SplitView {
     this.stream = null;
     if (wanted) {
       this.messages = [];
+      this.received = 0;
       this.stream = new Stream(
         urlOf("/subscribe", { channel: encodeURIComponent(this.name) }),
         ({ kind, data }) => {
@@ -226,15 +235,17 @@ export class ChannelsView extends SplitView {
   }
 
   async #publish() {
+    // The browser's back button can change the channel while the dialog is open.
+    const { name } = this;
     const answer = await ask(
-      `Publish to ${this.name}`,
+      `Publish to ${name}`,
       "Everybody who has subscribed gets the message now. It is not stored.",
       "Publish",
       { fields: [{ name: "message", label: "Message", code: true }] },
     );
     if (!answer) return;
     await attempt(async () => {
-      const url = urlOf(`/channels/${encodeURIComponent(this.name)}`);
+      const url = urlOf(`/channels/${encodeURIComponent(name)}`);
       const response = await send(url, { method: "POST", body: answer.message });
       const { receivers } = await response.json();
       notify(`Delivered to ${counted(receivers, "subscriber")}.`);

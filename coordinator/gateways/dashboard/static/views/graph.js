@@ -248,7 +248,7 @@ const GRAPH = {
 export class GraphView extends TabView {
   /** @param {HTMLElement} main */
   constructor(main) {
-    super(main, [GRAPH]);
+    super(main, [{ ...GRAPH, item: { ...GRAPH, parameter: "service" } }]);
     last = null;
   }
 }

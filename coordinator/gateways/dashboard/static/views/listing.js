@@ -1,10 +1,19 @@
-/** The filters and the current page of a paginated list. The filters are stored in the URL, but the page is not. */
+/** The filters and the current page of a paginated list. Both are stored in the URL. */
 
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { maskedText } from "../lib/secrets.js";
 import { number } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
+
+/** The link with which each list was last shown, by the link to its first page without filters. */
+const lastLinks = new Map();
+
+/**
+ * Returns the link to a list as the user left it, with its filters and its page.
+ * @param {string} href
+ */
+export const asLeft = (href) => lastLinks.get(href) ?? href;
 
 export class Listing {
   /** @param {() => unknown} load reads the list again, and draws it */
@@ -18,14 +27,16 @@ export class Listing {
   }
 
   /**
-   * Takes the filters from a route, and goes to the first page.
+   * Takes the filters and the page from a route.
    * @param {string} path
    * @param {Record<string, string>} parameters
+   * @param {boolean} isList Whether the route shows the list itself, and not one of its items.
    */
-  show(path, parameters) {
+  show(path, parameters, isList) {
     this.path = path;
     this.parameters = parameters;
-    this.tokens = [];
+    this.tokens = parameters.pages?.split(",").filter(Boolean) ?? [];
+    if (isList) lastLinks.set(linkTo(path), linkTo(path, parameters));
   }
 
   /** @param {string} name The name of the parameter to decode. */
@@ -48,12 +59,24 @@ export class Listing {
     return { ...Object.fromEntries(given), next: this.tokens.at(-1) };
   }
 
-  /** @param {Record<string, string>} texts new values of parameters */
-  set(texts) {
+  /**
+   * Changes parameters, and goes to the page that `tokens` lead to.
+   * @param {Record<string, string>} texts
+   * @param {string[]} [tokens]
+   */
+  set(texts, tokens = []) {
     const encoded = Object.entries(texts).map(([name, text]) => [name, encodeURIComponent(text)]);
-    go(linkTo(this.path, { ...this.parameters, ...Object.fromEntries(encoded) }), {
-      replace: true,
-    });
+    const changed = { ...Object.fromEntries(encoded), pages: tokens.join(",") };
+    go(linkTo(this.path, { ...this.parameters, ...changed }), { replace: true });
+  }
+
+  /**
+   * Returns what a page without rows says.
+   * @param {string} empty The text for a list that has no rows at all.
+   */
+  none(empty) {
+    if (this.tokens.length) return nothing("There are no more after the previous page.");
+    return nothing(this.text("search") ? "Nothing matches this filter." : empty);
   }
 
   /** Returns a search field that updates its filter on each keystroke. */
@@ -129,11 +152,7 @@ export class Listing {
           type: "button",
           // Don't use `disabled`, which would make the button lose the keyboard focus.
           "aria-disabled": !wanted,
-          onclick: () => {
-            if (!wanted) return;
-            this.tokens = wanted;
-            this.load();
-          },
+          onclick: () => wanted && this.set({}, wanted),
         },
         label,
       );
@@ -159,4 +178,5 @@ export const nothing = (...text) => h("p", { class: "empty" }, text);
  * @param {string} href
  * @param {string} text
  */
-export const backTo = (href, text) => h("a", { class: "up", href }, icon("back"), text);
+export const backTo = (href, text) =>
+  h("a", { class: "up", href: asLeft(href) }, icon("back"), text);

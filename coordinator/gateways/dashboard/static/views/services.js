@@ -36,7 +36,8 @@ export class ServicesView extends SplitView {
   /** @param {import("../routes.js").Route} route */
   show(route) {
     if (route.parameters.instance !== this.parameters.instance) this.item = null;
-    this.listing.show(`services/${encodeURIComponent(route.name)}`, route.parameters);
+    const path = `services/${encodeURIComponent(route.name)}`;
+    this.listing.show(path, route.parameters, !route.parameters.instance);
     super.show(route);
   }
 

@@ -9,7 +9,7 @@ import { isRoot } from "../server/account.js";
 import { connection, loading } from "../server/connection.js";
 import { secondary, showMissing } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
-import { Listing, nothing } from "./listing.js";
+import { asLeft, Listing, nothing } from "./listing.js";
 
 /**
  * @typedef {object} Kind
@@ -154,7 +154,7 @@ export class SplitView {
       this.item = this.rows = null;
       this.failure = this.focused = "";
     }
-    this.tableListing.show(this.kind.view, parameters);
+    this.tableListing.show(this.kind.view, parameters, !name);
     this.name = name;
     this.parameters = parameters;
     this.load();
@@ -342,7 +342,7 @@ export class SplitView {
           "a",
           {
             class: `back ${this.kind.title ? "to-table" : ""}`,
-            href: linkTo(this.kind.view),
+            href: asLeft(linkTo(this.kind.view)),
             "aria-label": `All ${this.kind.noun}`,
           },
           icon("back"),

@@ -68,7 +68,7 @@ export class TabView {
       this.failure = "";
       this.main.scrollTop = 0;
     }
-    this.listing.show(this.#pathOf(tab), parameters);
+    this.listing.show(this.#pathOf(tab), parameters, !item);
     this.load();
     this.draw();
   }

@@ -29,6 +29,8 @@ const stateOf = ({ state, error, since, gone, retry }) => [
   retry && below("The target asks for a pause until ", when(retry), "."),
 ];
 
+const behindOf = ({ behind }) => counted(behind, "revision");
+
 const resultOf = ({ accepted, status, error }) =>
   accepted
     ? [badge("accepted", "good"), below(`status ${status}`)]
@@ -58,10 +60,13 @@ function buttonsOf({ id, state }, changed) {
     });
   const remove = () =>
     confirmChange("delete-webhook", async () => {
-      const { url, etag } = await read(path);
+      const { url, behind, etag } = await read(path);
       return {
         title: "Delete this webhook",
         text: ["No more changes are sent to ", h("code", null, () => inLine(maskedUrl(url))), "."],
+        details:
+          behind > 0 &&
+          h("p", null, `It is behind by ${behindOf({ behind })}, whose changes it will never send.`),
         action: "Delete",
         danger: true,
         etag,
@@ -94,7 +99,7 @@ const WEBHOOK = {
       ["Changes of", scopeOf(webhook)],
       ["Owner", inLine(webhook.owner ?? "")],
       ["Delivered up to", `revision ${webhook.revision}`],
-      ["Behind by", webhook.behind > 0 && counted(webhook.behind, "revision")],
+      ["Behind by", behindOf(webhook)],
       ["Id", h("code", null, inLine(webhook.id))],
     ]),
     part(
@@ -126,6 +131,7 @@ const WEBHOOKS = {
       ? table("Webhooks", webhooks, ({ id }) => id, [
           { title: "Target", cell: (each) => [linkOf(each), below(scopeOf(each))] },
           { title: "State", cell: stateOf },
+          { title: "Behind by", cell: behindOf, kind: "number" },
           { title: "Owner", cell: ({ owner }) => inLine(owner ?? "") },
           {
             title: "Last request",
