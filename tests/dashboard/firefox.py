@@ -30,13 +30,20 @@ LISTENING = b"WebDriver BiDi listening on "
 REPORT_VIOLATIONS = """() => addEventListener(
   "securitypolicyviolation", (event) => console.error(`${event.violatedDirective} ${event.blockedURI}`))"""
 WAIT = """async (selector, text) => {
+  let before;
   for (const end = Date.now() + 40_000; Date.now() < end; await new Promise(requestAnimationFrame)) {
     const found = [...document.querySelectorAll(selector)]
       .find((each) => each.checkVisibility() && each.innerText.includes(text));
-    if (found) return found.scrollIntoView({ block: "nearest" }), found;
+    if (!found) continue;
+    found.scrollIntoView({ block: "nearest" });
+    const { x, y, width, height } = found.getBoundingClientRect();
+    const middle = JSON.stringify([x + width / 2, y + height / 2].map(Math.round));
+    if (middle === before) return middle;
+    before = middle;
   }
   throw new Error(`There is no ${selector} with "${text}" in: ${document.body.innerText}`);
 }"""
+"""Waits until an element with a text is shown and stands still, and returns the position of its middle."""
 
 
 class Firefox:
@@ -81,9 +88,9 @@ class Firefox:
         return await self.call(WAIT, selector, text)
 
     async def click(self, selector: str, text: str = "") -> None:
-        element = {"sharedId": (await self.wait_for(selector, text))["sharedId"]}
-        origin = {"type": "element", "element": element}
-        move = {"type": "pointerMove", "x": 0, "y": 0, "origin": origin}
+        # The click goes to a position, because a redraw may replace the element meanwhile.
+        x, y = json.loads((await self.wait_for(selector, text))["value"])
+        move = {"type": "pointerMove", "x": x, "y": y}
         presses = [{"type": type, "button": 0} for type in ("pointerDown", "pointerUp")]
         await self._act("pointer", [move, *presses])
 

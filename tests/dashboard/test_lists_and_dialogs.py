@@ -116,21 +116,20 @@ def test_a_paused_webhook_counts_what_waits_for_it(page, client, authority):
 
 
 def test_ending_a_session_names_the_holder_and_its_locks(page, client):
-    with client.session(60, metadata={"job": "nightly"}) as session:
-        with client.session(60) as other:
-            client.put("/locks/busy/write-1", "host-2", session=other)
-            for name in "backup", "busy":
-                client.put(f"/locks/{name}/write-2", "host-1", session=session)
-            page.goto(f"/#/sessions?id={session.id}")
-            page.get_by_role("button", name="End session").click()
-            dialog = page.get_by_role("dialog")
-            dialog.get_by_text("nightly").wait_for()
-            for name, role in ("backup", "holds"), ("busy", "waits"):
-                row = dialog.get_by_role("row").filter(has_text=name)
-                row.filter(has_text=role).get_by_text("host-1").wait_for()
-            assert not dialog.get_by_role("alert").count()
-            check_view(page, "end-session")
-            confirm(page, "Cancel")
+    with client.session(60, metadata={"job": "nightly"}) as session, client.session(60) as other:
+        client.put("/locks/busy/write-1", "host-2", session=other)
+        for name in "backup", "busy":
+            client.put(f"/locks/{name}/write-2", "host-1", session=session)
+        page.goto(f"/#/sessions?id={session.id}")
+        page.get_by_role("button", name="End session").click()
+        dialog = page.get_by_role("dialog")
+        dialog.get_by_text("nightly").wait_for()
+        for name, role in ("backup", "holds"), ("busy", "waits"):
+            row = dialog.get_by_role("row").filter(has_text=name)
+            row.filter(has_text=role).get_by_text("host-1").wait_for()
+        assert not dialog.get_by_role("alert").count()
+        check_view(page, "end-session")
+        confirm(page, "Cancel")
 
 
 def test_a_session_says_when_it_has_more_locks_than_are_listed(page, client):

@@ -44,7 +44,9 @@ class WaitingRevisions:
             return until - delivered
         if len(self._counted) > 2 * self._webhooks_max:
             self._counted.clear()
-        now = self._counted[id, keys] = _Counted(after, max(after, until), last.revisions - sent + new)
+        now = self._counted[id, keys] = _Counted(
+            after, max(after, until), last.revisions - sent + new
+        )
         return after - delivered + now.revisions
 
     async def _between(

@@ -2,7 +2,7 @@
 
 from coordinator.features.webhooks import behind
 from coordinator.features.webhooks.definitions import read_progress, read_webhook
-from coordinator.state.commands import Compact
+from coordinator.state.commands import Compact, RevokeRole
 from tests.support.waiting import until
 from tests.unit.features.webhooks.conftest import Stage, Target
 
@@ -26,11 +26,23 @@ async def test_only_undelivered_changes_of_its_keys_count(
         await stage.ask("PATCH", f"/{id}", {"paused": False})
 
 
-async def test_the_keys_of_webhooks_do_not_count(
-    stage: Stage, target: Target
-) -> None:
+async def test_the_keys_of_webhooks_do_not_count(stage: Stage, target: Target) -> None:
     id = await stage.create(target, prefix="/system/webhooks/")
     assert (await stage.ask("PATCH", f"/{id}", {"paused": True}))["behind"] == 0
+
+
+async def test_an_owner_without_the_right_learns_nothing_about_the_keys(
+    stage: Stage, target: Target
+) -> None:
+    await stage.use_accounts()
+    ann = {"Authorization": stage.login("ann")}
+    id = (await stage.ask("POST", "", {"url": target.url(), "prefix": "/a/"}, **ann))["id"]
+    assert (await stage.ask("PATCH", f"/{id}", {"paused": True}, **ann))["behind"] == 0
+    roles = stage.bus.nodes[0].state.accounts.user("ann").roles
+    await stage.change_accounts(*(RevokeRole("ann", role) for role in roles))
+    revision = await stage.put("/b/x", "unrelated")
+    found = await stage.ask("GET", f"/{id}", **ann)
+    assert found["behind"] >= revision - found["revision"] > 0
 
 
 async def test_compacted_revisions_all_count(stage: Stage, target: Target) -> None:

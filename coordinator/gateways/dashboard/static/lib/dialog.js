@@ -177,6 +177,7 @@ export function notify(text, { failed = false, until } = {}) {
     ),
   );
   document.getElementById("notices")?.append(notice);
+  notice.scrollIntoView({ block: "nearest" });
   if (until) until.then(remove, remove);
   else setTimeout(remove, failed ? 2 * NOTICE_MS : NOTICE_MS);
 }

@@ -96,7 +96,12 @@ export class ChannelsView extends SplitView {
       if (answer?.name) go(this.linkTo(answer.name));
     };
     return [
-      this.overview?.more && h("p", { class: "empty" }, "There are more channels or patterns than are listed and filtered here."),
+      this.overview?.more &&
+        h(
+          "p",
+          { class: "empty" },
+          "There are more channels or patterns than are listed and filtered here.",
+        ),
       h("button", { type: "button", onclick: choose }, icon("add"), "Another channel"),
     ];
   }
@@ -201,7 +206,11 @@ export class ChannelsView extends SplitView {
         ? this.chart.element
         : h("p", { class: "empty" }, `This needs the right to read /channels/${this.name}.`),
       this.messages.length === MESSAGES_MAX &&
-        h("p", { class: "quiet" }, `The last ${MESSAGES_MAX} of ${number(this.received)} messages.`),
+        h(
+          "p",
+          { class: "quiet" },
+          `The last ${MESSAGES_MAX} of ${number(this.received)} messages.`,
+        ),
       (this.stream || this.messages.length > 0) && this.#messages(),
     ];
   }

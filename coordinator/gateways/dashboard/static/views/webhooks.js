@@ -66,7 +66,11 @@ function buttonsOf({ id, state }, changed) {
         text: ["No more changes are sent to ", h("code", null, () => inLine(maskedUrl(url))), "."],
         details:
           behind > 0 &&
-          h("p", null, `It is behind by ${behindOf({ behind })}, whose changes it will never send.`),
+          h(
+            "p",
+            null,
+            `It is behind by ${behindOf({ behind })}, whose changes it will never send.`,
+          ),
         action: "Delete",
         danger: true,
         etag,
