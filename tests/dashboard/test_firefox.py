@@ -69,8 +69,9 @@ async def test_the_main_pages_work(program, node, root, tmp_path):
     key_file.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     async with open_firefox(program, tmp_path / "profile") as firefox:
 
-        async def save():
+        async def save(review=".review"):
             await firefox.click("button", "Review changes")
+            await firefox.wait_for(review)
             await firefox.click("button:enabled", "Save")
             await firefox.wait_for("body", "Saved as revision")
 
@@ -97,7 +98,8 @@ async def test_the_main_pages_work(program, node, root, tmp_path):
         await firefox.type("[name=pem]", public_pem(private))
         await firefox.click("dialog .primary")
         await firefox.wait_for("body:not(:has(dialog))")
-        await save()
+        # The merged values move the button when they arrive.
+        await save(".review .records")
         assert "Tr0ub4dor" not in root.get(DOCUMENT).text
         with root.config("shop", key_file=key_file) as config:
             assert config.current == {"password": "Tr0ub4dor"}
