@@ -5,13 +5,17 @@ from contextlib import closing
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
 
 from coordinator_client import connect
 from tests.cluster.harness import Cluster
 from tests.dashboard.actions import FLAG
 from tests.dashboard.firefox import find_firefox, open_firefox
-from tests.dashboard.test_sealing import public_pem
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard"), pytest.mark.timeout(300)]
 
@@ -65,6 +69,7 @@ def root(node):
 
 async def test_the_main_pages_work(program, node, root, tmp_path):
     private = rsa.generate_private_key(65537, 3072)
+    public = private.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     key_file = tmp_path / "shop.key"
     key_file.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     async with open_firefox(program, tmp_path / "profile") as firefox:
@@ -95,7 +100,7 @@ async def test_the_main_pages_work(program, node, root, tmp_path):
         await firefox.click("main.config button", "Edit")
         await firefox.click("button", "Seal a value")
         await firefox.type("[name=secret]", "Tr0ub4dor")
-        await firefox.type("[name=pem]", public_pem(private))
+        await firefox.type("[name=pem]", public.decode())
         await firefox.click("dialog .primary")
         await firefox.wait_for("body:not(:has(dialog))")
         # The merged values move the button when they arrive.
