@@ -53,7 +53,8 @@ export const FAILED_TITLE = "Services without a healthy instance";
 
 function reasonOf(service) {
   if (service.health === "down") return " has critical instances, and no healthy one.";
-  if (service.health === "unavailable") return " has only instances that are starting or out of service.";
+  if (service.health === "unavailable")
+    return " has only instances that are starting or out of service.";
   const which = service.failed > 1 ? `${number(service.failed)} failed; the last one` : "One";
   return [" lost all its instances ", ago(service.time), `. ${which} ${causeOf(service)}.`];
 }

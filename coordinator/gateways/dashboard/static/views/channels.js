@@ -11,6 +11,7 @@ import { clock, counted, inLine, number, size } from "../lib/text.js";
 import { go } from "../routes.js";
 import { mayRead, mayWrite } from "../server/account.js";
 import { read, send, urlOf } from "../server/api.js";
+import { loading } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
 import { SplitView } from "./split_view.js";
 
@@ -107,7 +108,7 @@ export class ChannelsView extends SplitView {
   }
 
   hint() {
-    if (!this.overview) return h("p", { class: "empty" }, this.failure || "Loading …");
+    if (!this.overview) return h("p", { class: "empty" }, this.failure || loading());
     const { members, patterns } = this.overview;
     const titles = ["Node", "Subscribers", "Published", "Delivered", "Missed", "Cut off"];
     return [
