@@ -56,6 +56,8 @@ class Writes(NamedTuple):
     """Whether the keys come from an export or another tree, which may also hold the keys of other products."""
     cleared: Sequence[Selector] = ()
     """The ranges of keys that are deleted, too."""
+    anew: bool = False
+    """Whether to judge the writes as if their folder had been emptied first."""
 
 
 type Check = Callable[[HttpCall, Writes], Awaitable[None]]

@@ -106,7 +106,8 @@ async def check_writes(call: HttpCall, writes: Writes) -> None:
         if all(value is None for value in values.values()):
             continue
         # A single value is judged by itself.
-        before = _entries(node, application) if application in with_documents else {}
+        has_others = application in with_documents and not writes.anew
+        before = _entries(node, application) if has_others else {}
         for start, end in map(bounds, writes.cleared):
             await slicer.step()
             gone = (key for key in before if start <= key and (end is None or key < end))

@@ -103,6 +103,9 @@ class Me(Struct, kw_only=True):
     may_write: Annotated[
         list[KeyRange], Meta(description="The ranges of keys that the caller may write.")
     ]
+    request_size_bytes_max: Annotated[
+        int, Meta(description="The size of the largest write that the caller may send.")
+    ]
     page_token: Annotated[
         str,
         Meta(
@@ -160,6 +163,7 @@ async def describe_caller(call: HttpCall) -> Me:
         users_enabled=accounts.enabled,
         may_read=_ranges(call, Access.READ),
         may_write=_ranges(call, Access.WRITE),
+        request_size_bytes_max=call.node.limits.request_size_bytes_max,
         page_token=page_token(call.node),
     )
 

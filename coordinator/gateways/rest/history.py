@@ -41,6 +41,7 @@ class Version(Struct, kw_only=True):
     revision: ChangeRevision
     time: ChangeTime | UnsetType = UNSET
     author: Annotated[str, Meta(description="The user who made this change.")] | UnsetType = UNSET
+    created: Annotated[bool, Meta(description="Whether the change created the key.")] = False
     deleted: Annotated[bool, Meta(description="Whether the change deleted the key.")] = False
     cause: (
         Annotated[str, Meta(description="Why the key was deleted, such as `session_expired`.")]
@@ -77,6 +78,7 @@ async def read_history(call: HttpCall, query: HistoryQuery) -> History:
 
 def _version(kv: KeyValue, cause: Cause, value_limit: int | None) -> Version:
     found = Version(revision=kv.mod_revision, deleted=not kv.version, size=len(kv.value))
+    found.created = kv.version == 1
     found.author, found.time = signature(kv.stamp)
     if found.deleted:
         found.cause = cause.name.lower()

@@ -54,6 +54,7 @@ from coordinator_common.subtrees.formats import ExportReader, ExportWriter
 from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import TABLE, Kind, copy_of
 from coordinator_common.subtrees.reach import Coverage, in_consul
+from coordinator_common.withheld_secrets import lacks_secrets
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 
@@ -72,7 +73,7 @@ def _refused(reason: str, message: str) -> RequestError:
 class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
     """The source and the target of a copy or a rename.
 
-    If `from` and `to` both end with a slash, all keys below `from` are copied. Otherwise, one key is copied.
+    By default, all keys below `from` are copied if `from` and `to` both end with a slash. Otherwise, one key is copied.
     """
 
     source: (
@@ -100,6 +101,16 @@ class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
     to_base64: Annotated[
         str | UnsetType, Meta(description="`to` in base64, if it is not UTF-8.")
     ] = UNSET
+    below: (
+        Annotated[
+            bool,
+            Meta(
+                description="Whether to take the keys below `from` along with the key `from`. By default, that is so "
+                "if `from` ends with a slash."
+            ),
+        ]
+        | None
+    ) = None
     move: Annotated[
         bool,
         Meta(description="Delete the source keys, so that they are renamed instead of copied."),
@@ -186,6 +197,12 @@ class SummaryQuery(Struct, kw_only=True):
         ]
         | None
     ) = None
+    rehearse: Annotated[
+        bool,
+        Meta(
+            description="Also check whether the caller could import the export after deleting the keys."
+        ),
+    ] = False
 
 
 class ExportSummary(Struct, kw_only=True):
@@ -206,6 +223,22 @@ class ExportSummary(Struct, kw_only=True):
             "belong to a session."
         ),
     ]
+    withheld: Annotated[
+        int,
+        Meta(
+            description="The number of exported keys whose secrets are withheld from the caller. An import refuses "
+            "such keys."
+        ),
+    ] = 0
+    refusal: (
+        Annotated[
+            str,
+            Meta(
+                description="With `rehearse`, the first reason why an import would refuse the export, if any."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     movable: Annotated[
         bool,
         Meta(
@@ -254,6 +287,7 @@ class ImportQuery(Struct, kw_only=True):
         ]
         | None
     ) = None
+    dry_run: Annotated[bool, Meta(description="Only check the import, and change nothing.")] = False
 
 
 class Imported(Struct, kw_only=True):
@@ -312,6 +346,7 @@ class SubtreeApi:
         *,
         restores: bool = False,
         migrates: bool = False,
+        anew: bool = False,
     ) -> Plan:
         """Plans the writes of `changes`. The caller adds the deletion of `deleted`, of which the checks must know."""
         plan = Plan(self._store, call.node, _BLIND)
@@ -319,7 +354,9 @@ class SubtreeApi:
         plan.require_all()
         values = {each.item.key: each.item.value for each in changes if not each.item.is_folder}
         origins = {each.item.key: each.origin for each in changes if each.origin}
-        writes = Writes(dict.fromkeys(deleted) | values, restores or migrates, origins, migrates)
+        writes = Writes(
+            dict.fromkeys(deleted) | values, restores or migrates, origins, migrates, anew=anew
+        )
         await self._checks.require(call, writes)
         return plan
 
@@ -362,20 +399,20 @@ class SubtreeApi:
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
         target = one_key(limits, bytes_of("to", body.target, body.to_base64))
-        below = source.endswith(b"/")
-        if below != target.endswith(b"/"):
+        is_folder = source.endswith(b"/")
+        below = is_folder if body.below is None else body.below
+        if is_folder != target.endswith(b"/") and (below or not is_folder):
             raise invalid("to", "must end with a slash if `from` does, and only then")
-        old = with_prefix(source) if below else Selector(source)
-        new = with_prefix(target) if below else Selector(target)
+        old, new = _selectors(source, below=below), _selectors(target, below=below)
         for _ in range(ATTEMPTS_MAX):
             await call.read()
             revision = node.state.revision
-            found = read_all(node, old)
+            found = _read_each(node, old)
             if not found:
                 raise key_not_found()
-            if body.revision is not None and read_all(node, old, body.revision) != found:
+            if body.revision is not None and _read_each(node, old, body.revision) != found:
                 raise _refused("SOURCE_CHANGED", f"the keys have changed since {body.revision}")
-            if read_all(node, new):
+            if _read_each(node, new):
                 raise _refused("TARGET_EXISTS", "there are keys at the target already")
             kinds = [self._store.kind_of(kv) for kv in found]
             for kv, kind in zip(found, kinds, strict=True) if body.move else ():
@@ -395,20 +432,22 @@ class SubtreeApi:
                     "keys of sessions are not copied, as they end with them; nor are the cluster's own records",
                 )
             changes = []
-            async for items in self._pages(call, old, revision, reveal=True):
-                for item in items:
-                    if (kept := item if body.move else copy_of(item)) is not None:
-                        changes.append(Change(kept.renamed(source, target), origin=item.key))
-                        one_key(limits, changes[-1].item.key)
+            for selector in old:
+                async for items in self._pages(call, selector, revision, reveal=True):
+                    for item in items:
+                        if (kept := item if body.move else copy_of(item)) is not None:
+                            changes.append(Change(kept.renamed(source, target), origin=item.key))
+                            one_key(limits, changes[-1].item.key)
             moved = [kv.key for kv in found if body.move]
-            plan = await self._plan(call, changes, moved, migrates=is_migration(source, target))
+            migrates = below or (not is_folder and is_migration(source, target))
+            plan = await self._plan(call, changes, moved, migrates=migrates)
             plan.compares = [
-                Compare(new, Operator.EQUAL, Target.EXISTS, 0),
-                nothing_new(old, revision),
+                *(Compare(each, Operator.EQUAL, Target.EXISTS, 0) for each in new),
+                *(nothing_new(each, revision) for each in old),
                 *(unchanged(kv.key, kv.mod_revision) for kv in found),
             ]
             if body.move:
-                plan.ops.insert(0, DeleteRange(old))
+                plan.ops[:0] = map(DeleteRange, old)
             if (written := await plan.run()) is not None:
                 return Copied(
                     revision=written, keys=len(found) - left_out, left_out=left_out or UNSET
@@ -494,14 +533,40 @@ class SubtreeApi:
                 await slicer.step()
                 kind, after = self._store.kind_of(kv), kv.key
                 found.keys += 1
-                found.left_out += not self._is_copied(kv, kind)
+                copied = self._is_copied(kv, kind)
+                found.left_out += not copied
+                found.withheld += copied and lacks_secrets(kv.key, kv.value)
                 found.movable = found.movable and self._is_movable(kv, kind)
                 if query.since is not None and kv.mod_revision > query.since:
                     found.written += 1
                     if found.written <= SUMMARY_NAMES_MAX:
                         found.first_written.append(kv.key.decode(errors="backslashreplace"))
             if not page.more:
-                return found
+                break
+        if query.rehearse:
+            found.refusal = await self._refusal_of_import(call, selector, found.revision)
+        return found
+
+    async def _refusal_of_import(
+        self, call: HttpCall, selector: Selector, revision: int
+    ) -> str | UnsetType:
+        """Returns why the caller's export of these keys could not be imported after their deletion."""
+        async for page in self._pages(call, selector, revision):
+            items = [
+                msgspec.structs.replace(each, revision=0)
+                for each in filter(None, map(copy_of, page))
+            ]
+            for item in items:
+                if item.details.znode and item.details.znode.hidden:
+                    return f"{_shown(item.key)}: only root exports the passwords in its ACL"
+            try:
+                plan = await self._plan(
+                    call, [Change(item) for item in items], migrates=True, anew=True
+                )
+                await plan.check()
+            except RequestError as error:
+                return error.message
+        return UNSET
 
     async def _export(
         self, call: HttpCall, prefix: bytes, writer: ExportWriter
@@ -548,7 +613,9 @@ class SubtreeApi:
                 await _require_unwritten(node, (*keys, *missing), shown)
                 if keys and not query.replace:
                     _guard(plan, keys, revision)
-            if (written := await plan.run()) is not None:
+            if query.dry_run:
+                await plan.check()
+            if (written := revision if query.dry_run else await plan.run()) is not None:
                 texts = [*plan.notes.values()].count(TEXT_LEFT_OUT)
                 return Imported(
                     revision=written,
@@ -560,6 +627,19 @@ class SubtreeApi:
                 message = "only a part is written, as others have changed keys meanwhile"
                 raise RequestError(Status.ABORTED, "KEY_CHANGED", message)
         raise keys_changed()
+
+
+def _selectors(name: bytes, *, below: bool) -> list[Selector]:
+    """Returns the selectors of a key and, with `below`, of the keys in the folder of that name, in ascending order."""
+    if not below:
+        return [Selector(name)]
+    return (
+        [with_prefix(name)] if name.endswith(b"/") else [Selector(name), with_prefix(name + b"/")]
+    )
+
+
+def _read_each(node: Node, selectors: Sequence[Selector], revision: int = 0) -> list[KeyValue]:
+    return [kv for selector in selectors for kv in read_all(node, selector, revision)]
 
 
 async def _require_unwritten(node: UserNode, keys: Sequence[bytes], revision: int) -> None:

@@ -14,8 +14,10 @@ import { merge } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
 import { newDrafts } from "../lib/drafts.js";
 import { faultIn, format, isJson, piecesOf } from "../lib/json.js";
-import { masked } from "../lib/secrets.js";
-import { hiddenIn, inLine, number, when } from "../lib/text.js";
+import { repeatedName } from "../lib/repeated_names.js";
+import { masked, maskedText } from "../lib/secrets.js";
+import { hiddenIn, inLine, number, size, when } from "../lib/text.js";
+import { read } from "../server/api.js";
 import { showChanges, showLine } from "./comparison.js";
 import { checkEntry, readEntry, writeEntry } from "./entry.js";
 
@@ -103,6 +105,25 @@ export class Editor {
       this.fault = /** @type {Error} */ (error).message;
     }
     this.draw();
+  }
+
+  /** Replaces the text with the bytes of a file, and shows the review. */
+  async #upload(input) {
+    const [file] = input.files;
+    if (!file) return;
+    try {
+      const { request_size_bytes_max: most } = await read("/me");
+      if (file.size > most)
+        throw new Error(
+          `The file has ${size(file.size)}, but a value may have at most ${size(most)}.`,
+        );
+      this.#take(new Uint8Array(await file.arrayBuffer()));
+      this.review();
+    } catch (error) {
+      this.fault = /** @type {Error} */ (error).message;
+      this.draw();
+    }
+    input.value = "";
   }
 
   async review() {
@@ -277,6 +298,21 @@ export class Editor {
             },
             "Seal a value …",
           ),
+        h("input", {
+          key: "file",
+          type: "file",
+          hidden: true,
+          onchange: (event) => this.#upload(event.target),
+        }),
+        h(
+          "button",
+          {
+            key: "upload",
+            type: "button",
+            onclick: (event) => event.target.form.querySelector("[type=file]").click(),
+          },
+          "Upload a file …",
+        ),
         h("button", { type: "button", onclick: () => this.close() }, "Cancel"),
         h(
           "button",
@@ -347,7 +383,7 @@ export class Editor {
     const { theirs, base } = this;
     const mine = this.bytes ?? NOTHING;
     const before = base?.bytes ?? NOTHING;
-    const merged = theirs && this.#merged(before, theirs.bytes, mine);
+    const { merged, repeated } = theirs ? this.#merged(before, theirs.bytes, mine) : {};
     const version = (title, note, bytes) =>
       h("section", null, h("h3", null, title), h("p", { class: "quiet" }, note), bytes);
     return h(
@@ -382,6 +418,14 @@ export class Editor {
         ),
         version("Mine", "not saved", showChanges(before, mine, this.key)),
       ),
+      repeated &&
+        h(
+          "p",
+          null,
+          "They can't be combined, because the result would have ",
+          h("code", null, inLine(maskedText(repeated))),
+          " twice.",
+        ),
       h(
         "footer",
         null,
@@ -401,16 +445,22 @@ export class Editor {
     );
   }
 
-  /** Returns the three-way merge of both edits, or null if they conflict or a value is not text. */
+  /**
+   * Returns the three-way merge of both edits, unless they conflict or a value is not text.
+   * @returns {{merged?: Uint8Array, repeated?: string}} `repeated` is a name that both edits have added.
+   */
   #merged(before, theirs, mine) {
     const texts = [before, theirs, mine].map(fromUtf8);
-    if (texts.includes(null)) return null;
+    if (texts.includes(null)) return {};
     const [base, one, other] = /** @type {string[]} */ (texts);
-    const merged = merge(base, one, other);
-    if (merged !== null) return toUtf8(merged);
-    if (![base, one, other].every(isJson)) return null;
-    // The diff shows single-line JSON with one line for each value, so try to merge by those pieces too.
-    const json = merge(base, one, other, piecesOf, "");
-    return json !== null && isJson(json) ? toUtf8(json) : null;
+    let merged = merge(base, one, other);
+    if ([base, one, other].every(isJson)) {
+      // The diff shows single-line JSON with one line for each value, so try to merge by those pieces too.
+      if (merged === null || !isJson(merged)) merged = merge(base, one, other, piecesOf, "");
+      if (merged !== null && !isJson(merged)) return {};
+    }
+    if (merged === null) return {};
+    const repeated = repeatedName(this.key, merged, one, other);
+    return repeated === null ? { merged: toUtf8(merged) } : { repeated };
   }
 }

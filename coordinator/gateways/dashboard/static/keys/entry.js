@@ -1,10 +1,9 @@
 /** Reads and writes single keys. Writes are conditional on the revision that was read, so no update is lost. */
 
-import { keyToUrl } from "../lib/keys.js";
+import { fromBinary } from "../lib/bytes.js";
+import { keyIn, keyToUrl } from "../lib/keys.js";
 import { textOf } from "../routes.js";
 import { read, send, urlOf } from "../server/api.js";
-
-const VERSIONS = 50;
 
 /**
  * @typedef {object} Entry
@@ -90,14 +89,28 @@ export async function checkEntry(key, bytes, { preview = false, restores = false
 }
 
 /**
- * @typedef {{revision: number, time?: string, author?: string, deleted?: boolean, size?: number}} Version
+ * @typedef {{revision: number, time?: string, author?: string, created: boolean, deleted: boolean, size: number}} Version
  */
 
 /**
- * Returns the versions of a key, the newest first.
+ * Returns a page of a key's versions without their values, the newest first.
  *
  * @param {string} key
- * @returns {Promise<Version[]>}
+ * @param {number} limit
+ * @param {string} [next] The token of the page before.
+ * @returns {Promise<{versions: Version[], next?: string}>}
  */
-export const readVersions = async (key) =>
-  (await read("/history", { key: keyToUrl(key), limit: VERSIONS, value_limit: 0 })).versions;
+export const readVersions = (key, limit, next) =>
+  read("/history", { key: keyToUrl(key), limit, next, value_limit: 0 });
+
+/**
+ * Returns the value of the last version before a revision, or null if that version is no longer kept. Unlike
+ * `readEntry`, this finds a version that has survived the compaction of its own revision.
+ *
+ * @param {string} key
+ * @param {number} revision
+ */
+export async function readValueBefore(key, revision) {
+  const { versions } = await read("/history", { key: keyToUrl(key), limit: 1, next: revision });
+  return versions.length ? fromBinary(keyIn(versions[0], "value")) : null;
+}

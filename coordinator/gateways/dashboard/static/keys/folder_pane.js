@@ -72,7 +72,7 @@ export class FolderPane {
         this.possible =
           this.count > EXAMINED_MAX
             ? { copy: true, rename: true }
-            : await possibleMoves(this.prefix);
+            : await possibleMoves(this.prefix, { isFolder: true });
       }
     } catch (error) {
       const { message, status } = /** @type {import("../server/api.js").Failure} */ (error);
@@ -93,7 +93,7 @@ export class FolderPane {
   }
 
   async #copy(move) {
-    const to = await copyKeys(this.prefix, { move });
+    const to = await copyKeys(this.prefix, { move, isFolder: true });
     if (to) go(linkTo("keys", { folder: keyToUrl(to) }));
   }
 

@@ -18,7 +18,7 @@ import { drafts, Editor } from "./editor.js";
 import { readEntry } from "./entry.js";
 import { History } from "./history.js";
 import { refuseLockKey } from "./lock_guard.js";
-import { copyKeys, possibleMoves, regardlessField } from "./moving.js";
+import { copyKeys, deleteKeys, folderChoice, possibleMoves, regardlessField } from "./moving.js";
 import { formsOf, showValue } from "./value.js";
 
 const FORMS = { json: "JSON", text: "Text", hex: "Hex" };
@@ -106,6 +106,7 @@ export class KeyPane {
       const former = entry;
       entry = await readEntry(key);
       await refuseLockKey(key, entry.session);
+      const folder = await folderChoice(key, "delete");
       return {
         title: "Delete this key?",
         text: [
@@ -113,12 +114,14 @@ export class KeyPane {
           h("code", null, showKey(key)),
           " is deleted. Its history remains for a while.",
         ],
-        details: this.#facts(entry),
-        fields: regardlessField(former),
+        details: [folder.note, this.#facts(entry)],
+        fields: [...folder.fields, ...regardlessField(former)],
         action: "Delete",
         danger: true,
         etag: entry.revision,
-        apply: async (write, { regardless }) => {
+        apply: async (write, { below, regardless }) => {
+          // The folder's own dialog follows, with its warnings.
+          if (below && folder.prefix) return deleteKeys(folder.prefix, key);
           const query = { name: keyToUrl(key) };
           const { revision } = await (regardless ? change : write)(
             "DELETE",

@@ -6,9 +6,11 @@ import { caution, confirmChange, outdated } from "../confirm.js";
 import { attempt, notify, showDialog, showFailure } from "../lib/dialog.js";
 import { h, render } from "../lib/dom.js";
 import { keyFields, keyFromText, keyToUrl, textOfKey } from "../lib/keys.js";
+import { maskedText } from "../lib/secrets.js";
 import { counted, inLine, number, showKey } from "../lib/text.js";
-import { mayReadAll } from "../server/account.js";
+import { mayReadAll, mayWriteAll } from "../server/account.js";
 import { read, send, urlOf } from "../server/api.js";
+import { importInParts, isTooLarge } from "./file_parts.js";
 import { inUse, lockBelow } from "./lock_guard.js";
 
 const LEFT_OUT =
@@ -21,8 +23,37 @@ const BREAK_LOCKS = {
 };
 
 /** Asks the node how many keys a name or prefix covers, and how many of them an export or a copy leaves out. */
-const summarise = (name, isPrefix = name.endsWith("/"), since = undefined) =>
-  read("/export/summary", { [isPrefix ? "prefix" : "key"]: keyToUrl(name), since });
+const summarise = (name, isPrefix, since = undefined, rehearse = false) =>
+  read("/export/summary", { [isPrefix ? "prefix" : "key"]: keyToUrl(name), since, rehearse });
+
+/**
+ * Returns what a key's dialog needs if the key is also a folder: a note, and the checkbox `below` if the user may
+ * include the folder's keys.
+ *
+ * @param {string} key
+ * @param {"copy" | "rename" | "delete"} verb
+ */
+export async function folderChoice(key, verb, since = undefined) {
+  const prefix = key.endsWith("/") ? key : `${key}/`;
+  const summary = prefix.length > 1 && mayReadAll(prefix) && (await summarise(prefix, true, since));
+  const count = summary ? summary.keys - Number(prefix === key) : 0;
+  if (count <= 0) return { fields: [] };
+  const offered = verb === "copy" || mayWriteAll(prefix);
+  const label = [
+    `Also ${verb} the ${counted(count, "key")} below `,
+    h("code", null, showKey(prefix)),
+  ];
+  return {
+    prefix,
+    summary,
+    note: h(
+      "p",
+      null,
+      `It is also a folder, whose keys are left as they are${offered ? " unless you include them" : ""}.`,
+    ),
+    fields: offered ? [{ name: "below", label: h("span", null, label), checkbox: true }] : [],
+  };
+}
 
 /**
  * Returns the checkbox that skips the revision check, if the preview is a repeated one. Without this checkbox, a
@@ -49,11 +80,17 @@ const showWritten = ({ written, first_written: names }) =>
     written > names.length && ` and ${number(written - names.length)} more`,
   );
 
-const showLeftOut = (subject, { keys, left_out: leftOut }) =>
+const showLeftOut = (subject, { keys, left_out: leftOut, withheld }) => [
   leftOut > 0 &&
-  caution(
-    `${subject} holds only ${number(keys - leftOut)} of ${counted(keys, "key")}. ${LEFT_OUT}`,
-  );
+    caution(
+      `${subject} holds only ${number(keys - leftOut)} of ${counted(keys, "key")}. ${LEFT_OUT}`,
+    ),
+  withheld > 0 &&
+    caution(
+      `The secrets of ${counted(withheld, "key")} are withheld from you, so these keys can't be copied or imported. `,
+      "That needs a user who may write them.",
+    ),
+];
 
 const movesOf = ({ keys, left_out: leftOut, movable }) => ({
   copy: keys > leftOut,
@@ -64,35 +101,46 @@ const movesOf = ({ keys, left_out: leftOut, movable }) => ({
  * Returns whether a key or folder can be copied, and whether it can be renamed. If the request fails, both are assumed
  * to be possible, because the dialogs check again.
  * @param {string} from
+ * @param {{isFolder?: boolean}} [options]
  */
-export const possibleMoves = (from) =>
-  summarise(from).then(movesOf, () => ({ copy: true, rename: true }));
+export const possibleMoves = (from, { isFolder = false } = {}) =>
+  summarise(from, isFolder).then(movesOf, () => ({ copy: true, rename: true }));
 
 /**
  * Asks for a new name, and copies or renames the keys. Returns the new name, or null if nothing was done.
  * @param {string} from a key, or a prefix that ends with a slash
- * @param {{move: boolean}} options With `move`, the keys are deleted under their old names.
+ * @param {{move: boolean, isFolder?: boolean}} options With `move`, the keys are deleted under their old names.
  */
-export async function copyKeys(from, { move }) {
-  const below = from.endsWith("/");
+export async function copyKeys(from, { move, isFolder = false }) {
+  const verb = move ? "rename" : "copy";
   const [action, done] = move ? ["Rename", "renamed"] : ["Copy", "copied"];
   let to = "";
   let summary;
   const confirmed = await confirmChange("copy-keys", async () => {
     const former = summary;
-    summary = await summarise(from, below, former?.revision);
-    if (!movesOf(summary)[move ? "rename" : "copy"])
+    summary = await summarise(from, isFolder, former?.revision);
+    if (!movesOf(summary)[verb])
       throw new Error(`Keys that are gone, in use, or the cluster's own can't be ${done}.`);
+    const folder = isFolder ? { fields: [] } : await folderChoice(from, verb, former?.revision);
     return {
       title: action,
       text: [
-        below ? `${counted(summary.keys, "key")} below ` : "The key ",
+        isFolder ? `${counted(summary.keys, "key")} below ` : "The key ",
         h("code", null, showKey(from)),
         ` ${summary.keys === 1 ? "is" : "are"} ${done}, in one step. Existing keys are not overwritten.`,
       ],
-      details: [showWritten(summary), !move && showLeftOut("The copy", summary)],
+      details: [
+        folder.note,
+        showWritten(folder.summary?.written ? folder.summary : summary),
+        !move &&
+          showLeftOut(
+            folder.summary ? "A copy of the folder" : "The copy",
+            folder.summary ?? summary,
+          ),
+      ],
       fields: [
         { name: "to", label: "New name", value: textOfKey(from) ?? "", code: true },
+        ...folder.fields,
         ...regardlessField(former),
       ],
       action,
@@ -100,10 +148,13 @@ export async function copyKeys(from, { move }) {
       async apply(write, values) {
         if (!values.to) throw new Error("The new name is missing.");
         const typed = keyFromText(values.to);
-        to = below && !typed.endsWith("/") ? `${typed}/` : typed;
+        const below = isFolder || !!values.below;
+        // The new name of a folder ends like its old name, whether or not the user has typed a slash.
+        to = below ? typed.replace(/\/?$/, from.endsWith("/") ? "/" : "") : typed;
         const document = {
           ...keyFields(from, "from"),
           ...keyFields(to, "to"),
+          below,
           move,
           revision: values.regardless ? null : summary.revision,
         };
@@ -124,12 +175,13 @@ export async function copyKeys(from, { move }) {
  * Asks whether to delete all keys with a prefix, and deletes them unless one has been written since.
  *
  * @param {string} prefix
+ * @param {string} [key] The key with the folder's name, if it is to be deleted too.
  */
-export function deleteKeys(prefix) {
+export function deleteKeys(prefix, key = prefix) {
   let summary;
   return confirmChange("delete-keys", async () => {
     const former = summary;
-    summary = await summarise(prefix, true, former?.revision);
+    summary = await summarise(prefix, true, former?.revision, true);
     if (!summary.keys) throw new Error("The keys are gone already.");
     const lock = summary.left_out ? await lockBelow(prefix) : null;
     return {
@@ -138,11 +190,26 @@ export function deleteKeys(prefix) {
         `${counted(summary.keys, "key")} below `,
         h("code", null, showKey(prefix)),
         summary.keys === 1 ? " is deleted." : " are deleted, in one step.",
-        !summary.left_out && " If you export them first, you can restore them later.",
+        !summary.left_out &&
+          !summary.refusal &&
+          " If you export them first, you can restore them later.",
       ],
       details: [
         showWritten(summary),
+        key !== prefix &&
+          h(
+            "p",
+            null,
+            "The key ",
+            h("code", null, showKey(key)),
+            " is deleted too. It is not in the folder's export.",
+          ),
         showLeftOut("An export", summary),
+        summary.refusal &&
+          caution(
+            "An export would not bring them back, because Import would refuse it: ",
+            inLine(maskedText(summary.refusal)),
+          ),
         lock && caution(inUse(lock)),
       ],
       fields: [...regardlessField(former), ...(lock ? [BREAK_LOCKS] : [])],
@@ -151,9 +218,10 @@ export function deleteKeys(prefix) {
       etag: null,
       async apply(write, { regardless, breakLocks }) {
         if (lock && !breakLocks) throw new Error(`Nothing was deleted. ${inUse(lock)}`);
-        const keys = keyFields(prefix, "prefix");
-        const compare = regardless ? [] : [{ ...keys, is: "<=", revision: summary.revision }];
-        const then = [{ delete: keys }];
+        const all = [keyFields(prefix, "prefix"), ...(key === prefix ? [] : [keyFields(key)])];
+        const { revision } = summary;
+        const compare = regardless ? [] : all.map((keys) => ({ ...keys, is: "<=", revision }));
+        const then = all.map((keys) => ({ delete: keys }));
         const run = async (transaction) => {
           if (!(await write("POST", "/txn", transaction)).succeeded) throw outdated();
         };
@@ -209,7 +277,7 @@ export async function exportKeys(prefix) {
 }
 
 /**
- * Asks for a file, and imports its keys in one transaction.
+ * Asks for a file, and imports its keys, in one transaction if they fit.
  *
  * @param {string} prefix
  */
@@ -246,7 +314,7 @@ export async function importKeys(prefix) {
     return {
       title: "Import",
       text: [
-        "The keys in the file are written in one step, and keep their names.",
+        "The keys in the file keep their names.",
         prefix && [
           " These must all begin with ",
           h("code", null, showKey(prefix)),
@@ -260,6 +328,11 @@ export async function importKeys(prefix) {
             null,
             `This folder has ${counted(summary.keys, "key")}. Those that the file also has are overwritten.`,
           ),
+        h(
+          "p",
+          null,
+          "The file is imported in one step. An export that is too large for that is checked as a whole, and then written in parts.",
+        ),
         showWritten(summary),
         choices,
       ],
@@ -267,12 +340,27 @@ export async function importKeys(prefix) {
       action: "Import",
       etag: null,
       async apply(_write, { regardless }) {
-        const url = urlOf("/import", {
-          prefix: keyToUrl(prefix),
-          revision: regardless ? null : summary.revision,
-          replace: replace ? 1 : null,
+        const post = async (body, dryRun = false) => {
+          const url = urlOf("/import", {
+            prefix: keyToUrl(prefix),
+            revision: regardless ? null : summary.revision,
+            replace: replace ? 1 : null,
+            dry_run: dryRun ? 1 : null,
+          });
+          return (await send(url, { method: "POST", body, readOnly: dryRun })).json();
+        };
+        const result = await post(file).catch(async (error) => {
+          if (!isTooLarge(error)) throw error;
+          const parts = file && !replace ? importInParts(file, post) : null;
+          if (parts)
+            notify("The file is being imported in parts. Keep this page open.", { until: parts });
+          const sum = await parts;
+          if (sum) return sum;
+          throw new Error(
+            `Nothing was imported: ${error.message}. Only a whole export can be imported in parts, and without deleting keys. Otherwise, use coordctl import.`,
+            { cause: error },
+          );
         });
-        const result = await (await send(url, { method: "POST", body: file })).json();
         const deleted = result.deleted ? `, ${number(result.deleted)} deleted` : "";
         const leftOut = result.left_out ? `, ${number(result.left_out)} left out` : "";
         notify(`${counted(result.written, "key")} imported${deleted}${leftOut}.`);

@@ -1,7 +1,7 @@
 /** The model of the key tree. Opened folders are loaded a page at a time, and are updated when keys change. */
 
 import { keyIn, keyToUrl } from "../lib/keys.js";
-import { account, endOf, mayReadAll } from "../server/account.js";
+import { account, mayReadAll } from "../server/account.js";
 import { read } from "../server/api.js";
 
 const PAGE = 500;
@@ -64,12 +64,16 @@ export class Tree {
   #limit() {
     this.root.next = undefined;
     for (const { start, end } of account.value?.mayRead ?? []) {
-      // Ranges of other kinds can't be listed as folders; their keys are found by search.
+      // The other keys of a range can't be listed as a folder; the pane for all keys leads to them.
+      const path = start.replace(/\/$/, "");
       if (end === `${start}\0`) this.#childOf(this.root, start).isKey = true;
-      else if (end === endOf(start) && start.endsWith("/")) {
-        this.#childOf(this.root, start.slice(0, -1)).isFolder = true;
-      }
+      else if (start && mayReadAll(`${path}/`)) this.#childOf(this.root, path).isFolder = true;
     }
+  }
+
+  /** Returns whether an item stands for a right of the user. It then stays, although it has no keys. */
+  #isGranted(item) {
+    return this.limited && item.parent === this.root;
   }
 
   /**
@@ -225,6 +229,7 @@ export class Tree {
     const folder = this.#closest(key);
     const child = this.#towards(folder, key);
     if (!child) return;
+    if (this.#isGranted(child)) return;
     if (child.path === key) child.isKey = false;
     else this.maybeEmpty.add(child);
     if (child.isFolder) touched.add(folder);
@@ -237,6 +242,7 @@ export class Tree {
     if (!parent || item.isKey || item.isFolder) return;
     parent.children.delete(item.name);
     if (parent.children.size || parent.next !== undefined || parent === this.root) return;
+    if (this.#isGranted(parent)) return;
     parent.isFolder = parent.open = false;
     parent.next = null;
     this.#prune(parent);

@@ -64,7 +64,7 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
 /**
  * @typedef {object} Field
  * @property {string} name
- * @property {string} label
+ * @property {import("./dom.js").Child} label
  * @property {string} [value]
  * @property {string} [placeholder]
  * @property {boolean} [code] Whether to use a monospace font, as for the name of a key.

@@ -51,6 +51,8 @@ export class EventsView {
     /** Events since the user paused. */
     this.waiting = /** @type {Event[]} */ ([]);
     this.failure = "";
+    /** The first revision that is watched, or undefined if the watch began with new changes. */
+    this.from = /** @type {number | undefined} */ (undefined);
     this.typing = 0;
     /** The filters that were typed, and are not in the URL yet. */
     this.typed = /** @type {Record<string, string>} */ ({});
@@ -101,6 +103,7 @@ export class EventsView {
       // If the current revision can't be read, the watch shows only new changes.
     }
     if (attempt !== this.attempt || this.closed) return;
+    this.from = from;
     const url = urlOf("/watch", {
       prefix: keyToUrl(prefix ?? ""),
       value_limit: PREVIEW_BYTES,
@@ -254,9 +257,27 @@ export class EventsView {
       this.failure && h("p", { class: "empty" }, this.failure),
       !this.failure &&
         !shown.length &&
-        h("p", { class: "empty" }, "No recent changes. New ones appear here by themselves."),
+        h(
+          "p",
+          { class: "empty" },
+          this.events.length
+            ? `None of the ${counted(this.events.length, "change")} matches the filters.`
+            : "No recent changes. New ones appear here by themselves.",
+        ),
       h("ol", { class: "events" }, shown),
+      this.#end(),
     );
+  }
+
+  /** Says why the list has no older changes. */
+  #end() {
+    const text =
+      this.events.length === EVENTS_MAX
+        ? `Only the last ${number(EVENTS_MAX)} changes are kept.`
+        : this.from &&
+          this.from > 1 &&
+          `Changes before revision ${number(this.from)} are not shown.`;
+    return !!text && h("p", { class: "empty" }, text);
   }
 
   /** @param {Event} event */

@@ -38,6 +38,8 @@ export class KeysView {
     this.typing = 0;
     this.pane = /** @type {KeyPane | FolderPane | null} */ (null);
     this.chosen = "?";
+    /** Whether a phone shows the pane instead of the tree. */
+    this.showsPane = false;
     /** Changes since the last frame. */
     this.changes = /** @type {{type: "put" | "delete", key: string}[]} */ ([]);
     this.applyChanges = oncePerFrame(() => this.#applyChanges());
@@ -125,6 +127,7 @@ export class KeysView {
     const kind = parameters.key ? "key" : parameters.folder ? "folder" : "";
     const wanted = keyFromUrl(parameters[kind] ?? "");
     const chosen = `${kind} ${wanted}`;
+    this.showsPane = !!kind || parameters.show === "all";
     if (chosen !== this.chosen) {
       this.pane?.close();
       this.chosen = chosen;
@@ -198,7 +201,7 @@ export class KeysView {
       this.main,
       h(
         "div",
-        { class: `split ${this.chosen.trim() ? "chosen" : ""}` },
+        { class: `split ${this.showsPane ? "chosen" : ""}` },
         h(
           "aside",
           { "aria-label": "All keys" },
@@ -217,6 +220,12 @@ export class KeysView {
             }),
           ),
           search && [this.#scope(search), secretsButton(hits), hits],
+          !search &&
+            h(
+              "a",
+              { key: "all", class: "all-keys", href: linkTo("keys", { show: "all" }) },
+              this.tree.limited ? "All keys that you may read" : "All keys",
+            ),
           // The tree stays in the DOM during a search, so that it keeps its scroll position.
           this.treeElement,
         ),
@@ -255,6 +264,7 @@ export class KeysView {
   #drawTree() {
     this.rows = this.tree.rows();
     this.list.setCount(this.rows.length);
+    this.treeElement.classList.toggle("no-rows", !this.rows.length);
   }
 
   /** Reads the next page of folders whose end is near. */
