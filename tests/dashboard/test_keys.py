@@ -104,6 +104,24 @@ def test_a_large_file_with_a_fault_changes_nothing(page, root, tmp_path, end, me
     assert not stored(root, "/damaged/")
 
 
+def test_folders_keep_their_acls_in_an_import_in_parts(page, root, tmp_path):
+    details = {"znode": {"acl": [{"perms": 31, "scheme": "ip", "id": "127.0.0.1"}]}}
+    folders = [{"folder": f"/zk/parts/{number}/", "details": details} for number in range(4)]
+    lines = [
+        line
+        for folder in folders
+        for line in (folder, {"key": f"{folder['folder']}a", "value": "x" * 900_000})
+    ]
+    text = "".join(f"{json.dumps(line)}\r\n" for line in [*lines, {"total": 4}])
+    (file := tmp_path / "saved.jsonl").write_text(text, encoding="utf-8-sig")
+    page.goto("/#/keys?folder=/zk/parts/")
+    with notice(page, "4 keys imported"):
+        import_file(page, file)
+    exported = map(json.loads, export(page, tmp_path).read_text().splitlines())
+    acls = [line["details"]["znode"].get("acl") for line in exported if "folder" in line]
+    assert acls.count(details["znode"]["acl"]) == len(folders)
+
+
 def test_keys_that_an_export_leaves_out_get_no_promise(page, root, tmp_path):
     root.put("/mixed/plain", "1")
     with root.session(ttl_s=600) as session:
@@ -159,10 +177,13 @@ def test_a_key_that_is_also_a_folder_offers_a_choice(page, root, action, end):
             page.get_by_label("New name").fill(f"{top}b{end}")
         if (action, end, whole) == ("Rename", "", True):
             check_view(page, "key-and-folder")
-        with notice(page, {"Rename": "renamed", "Copy": "copied", "Delete": "eleted"}[action]):
-            confirm(page, action)
-            if action == "Delete" and whole:
+        confirm(page, action)
+        if action != "Delete":
+            page.get_by_role("heading", name=f"{top}b").wait_for()
+        else:
+            if whole:
                 confirm(page, "Delete all")
+            page.get_by_text("This key does not exist.").wait_for()
         taken = names - {"a-other"} if whole else {f"a{end}"}
         expected = {name: name for name in (names if action == "Copy" else names - taken)}
         expected |= {f"b{name[1:]}": name for name in taken if action != "Delete"}
@@ -297,11 +318,13 @@ def test_a_phone_shows_the_way_to_all_keys(browser, nodes, root, prefix):
 
 
 def test_events_say_what_they_leave_out(page, root):
+    root.compact(root.put("/elsewhere", "").revision)
     page.goto("/#/events?prefix=/flood/")
     root.put("/flood/first", "")
     page.get_by_text("/flood/first").wait_for()
     page.get_by_text("Changes before revision").wait_for()
     store(root, {f"/flood/{number}": "" for number in range(1001)})
     page.get_by_text("Only the last 1,000 changes are kept").wait_for()
+    check_view(page, "events-end")
     page.get_by_label("Text or author").fill("nowhere")
     page.get_by_text("None of the 1,000 changes matches").wait_for()

@@ -27,13 +27,17 @@ export function fromUtf8(bytes) {
 export function toBinary(bytes) {
   let binary = "";
   for (let at = 0; at < bytes.length; at += 8192) {
-    binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
+    binary += Reflect.apply(String.fromCharCode, null, bytes.subarray(at, at + 8192));
   }
   return binary;
 }
 
 /** @param {string} binary */
-export const fromBinary = (binary) => Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
+export function fromBinary(binary) {
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
 
 /** @param {number} byte */
 export const hex = (byte) => byte.toString(16).padStart(2, "0");

@@ -277,7 +277,7 @@ export class EventsView {
         : this.from &&
           this.from > 1 &&
           `Changes before revision ${number(this.from)} are not shown.`;
-    return !!text && h("p", { class: "empty" }, text);
+    return !!text && h("p", { class: "cut" }, text);
   }
 
   /** @param {Event} event */
