@@ -52,7 +52,7 @@ class Webhook:
     revision: int
     """The revision up to which all changes have been delivered. This number may be about a second out of date."""
     behind: int
-    """How many revisions have changes that wait to be delivered. Compacted revisions all count."""
+    """How many revisions wait to be delivered; all after `revision` if some of these are compacted."""
     error: str
     """Why the last request failed."""
     failing_since: datetime | None

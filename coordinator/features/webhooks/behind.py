@@ -30,24 +30,22 @@ class WaitingRevisions:
         self._webhooks_max = webhooks_max
         self._counted: dict[tuple[str, Selector], _Counted] = {}
 
-    async def count(self, id: str, keys: Selector, delivered: int, slicer: TimeSlicer) -> int:
-        """Returns how many revisions after `delivered` change `keys`. Compacted revisions all count."""
+    async def count(self, id: str, keys: Selector, after: int, slicer: TimeSlicer) -> int | None:
+        """Returns how many revisions after `after` change `keys`, or None if some of them are compacted."""
         state = self._node.state
-        compacted, until = state.compacted_revision, state.revision
-        after = max(delivered, compacted)
-        last = self._counted.get((id, keys))
-        if last is None or not compacted <= last.after <= after <= last.until:
+        until, last = max(state.revision, after), self._counted.get((id, keys))
+        if after < state.compacted_revision:
+            return None
+        if last is None or not state.compacted_revision <= last.after <= after <= last.until:
             last = _Counted(after, after, 0)
         sent = await self._between(keys, last.after, after, slicer)
         new = await self._between(keys, last.until, until, slicer)
         if sent is None or new is None:
-            return until - delivered
+            return None
         if len(self._counted) > 2 * self._webhooks_max:
             self._counted.clear()
-        now = self._counted[id, keys] = _Counted(
-            after, max(after, until), last.revisions - sent + new
-        )
-        return after - delivered + now.revisions
+        now = self._counted[id, keys] = _Counted(after, until, last.revisions - sent + new)
+        return now.revisions
 
     async def _between(
         self, keys: Selector, after: int, until: int, slicer: TimeSlicer

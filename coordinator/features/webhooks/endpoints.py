@@ -134,7 +134,7 @@ class WebhookReply(Struct, kw_only=True):
         int,
         Meta(
             description="The number of revisions with changes that wait to be delivered, also while the webhook is "
-            "paused. Revisions that are compacted, or whose keys the user may not read, all count."
+            "paused. If some are compacted, or the user may not read the keys, all revisions after `revision` count."
         ),
     ]
     error: (

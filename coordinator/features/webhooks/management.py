@@ -246,21 +246,23 @@ class WebhookManager:
     async def _report(self, client: Client, webhook: Webhook) -> Report:
         progress = read_progress(self._node.state, webhook)
         retry_ms = progress.retry_ms_of(webhook)
-        if client.node.rights.missing(Range(webhook.selector)) is None:
-            slicer = TimeSlicer(client.node.user)
-            behind = await self._waiting.count(
-                webhook.id, webhook.selector, progress.revision, slicer
-            )
-        else:
-            # An owner who has lost the right to read the keys must not learn how often they change.
-            behind = self._node.state.revision - progress.revision
         return Report(
             webhook,
             progress,
             _state_of(webhook, progress),
-            max(behind, 0),
+            await self._behind(client, webhook, progress),
             retry_ms if retry_ms > self._node.clock.now_ms() else 0,
         )
+
+    async def _behind(self, client: Client, webhook: Webhook, progress: Progress) -> int:
+        if not (progress.waiting or webhook.definition.paused):
+            return 0
+        count, keys = None, webhook.selector
+        # An owner who has lost the right to read the keys must not learn how often they change.
+        if client.node.rights.missing(Range(keys)) is None:
+            slicer = TimeSlicer(client.node.user)
+            count = await self._waiting.count(webhook.id, keys, progress.revision, slicer)
+        return max(self._node.state.revision - progress.revision, 0) if count is None else count
 
     def _require_networks(self) -> None:
         if not self._settings.webhook_networks:

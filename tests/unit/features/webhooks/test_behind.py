@@ -45,13 +45,13 @@ async def test_an_owner_without_the_right_learns_nothing_about_the_keys(
     assert found["behind"] >= revision - found["revision"] > 0
 
 
-async def test_compacted_revisions_all_count(stage: Stage, target: Target) -> None:
+async def test_after_a_compaction_all_revisions_count(stage: Stage, target: Target) -> None:
     id = await stage.create(target)
     await stage.ask("PATCH", f"/{id}", {"paused": True})
     compacted = await stage.put("/a/x", "lost")
     assert (await stage.show(id))["behind"] == 1
     await stage.propose(Compact(compacted))
     await stage.put("/b/x", "unrelated")
-    await stage.put("/a/x", "waits")
+    last = await stage.put("/a/x", "waits")
     found = await stage.show(id)
-    assert found["behind"] == compacted - found["revision"] + 1
+    assert found["behind"] >= last - found["revision"] > 2
