@@ -9,6 +9,7 @@ from queue import Queue
 
 import pytest
 
+from coordinator.tools.localcluster import launch
 from coordinator_client import Put, connect
 from tests.cluster.harness import Cluster
 from tests.dashboard.actions import FLAG, confirm
@@ -27,7 +28,8 @@ def authority(tmp_path_factory):
 def nodes(browser, authority, tmp_path_factory):
     with (
         pytest.MonkeyPatch.context() as patch,
-        closing(Cluster(tmp_path_factory.mktemp("lists"))) as cluster,
+        # A node from the fork server would not get SSL_CERT_FILE.
+        closing(Cluster(tmp_path_factory.mktemp("lists"), launch.spawn)) as cluster,
     ):
         patch.setenv("COORDINATOR_WEBHOOK_NETWORKS", "127.0.0.0/8")
         patch.setenv("SSL_CERT_FILE", str(authority.file))
