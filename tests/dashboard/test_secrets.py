@@ -219,7 +219,7 @@ def test_no_page_or_dialog_shows_it_unasked(page):
     assert SECRET not in unquote(str(routes))
 
     sources = "".join(each.read_text(encoding="utf-8") for each in STATIC.rglob("*.js"))
-    views = re.findall(r'\{ name: "(\w+)", title: "\w+", keys', sources)
+    views = re.findall(r'\{\s+name: "(\w+)",\s+title: "\w+",\s+keys', sources)
     assert {re.split(r"[/?]", route)[1] for route in routes} == {*views}
     for parameter in re.findall(r'^ +parameter: "(\w+)",$', sources, re.MULTILINE):
         assert any(f"?{parameter}=" in route for route in routes), parameter
