@@ -17,6 +17,7 @@ import {
   readableBelow,
 } from "../server/account.js";
 import { read } from "../server/api.js";
+import { loading } from "../server/connection.js";
 import { drafts, Editor } from "./editor.js";
 import { copyKeys, deleteKeys, exportKeys, importKeys, possibleMoves } from "./moving.js";
 
@@ -185,7 +186,7 @@ export class FolderPane {
   }
 
   #table() {
-    if (!this.entries) return h("p", { class: "empty" }, this.failure || "Loading …");
+    if (!this.entries) return h("p", { class: "empty" }, this.failure || loading());
     if (!this.entries.length) return h("p", { class: "empty" }, "There are no keys here.");
     return [
       h(

@@ -10,6 +10,7 @@ import { maskedBytes, shownOnce } from "../lib/secrets.js";
 import { inLine, number, size, when } from "../lib/text.js";
 import { mayWrite } from "../server/account.js";
 import { change } from "../server/api.js";
+import { loading } from "../server/connection.js";
 import { showChanges } from "./comparison.js";
 import { checkEntry, readValueBefore, readVersions } from "./entry.js";
 import { formsOf, showValue } from "./value.js";
@@ -77,7 +78,7 @@ export class History {
   async #toggle(version) {
     const { revision, created, deleted } = version;
     if (!this.opened.delete(revision)) {
-      this.opened.set(revision, h("p", { class: "empty" }, "Loading …"));
+      this.opened.set(revision, h("p", { class: "empty" }, loading()));
       this.draw();
       try {
         const [now, before] = await Promise.all([
@@ -140,7 +141,7 @@ export class History {
    * @param {boolean} writable
    */
   view(entry, writable) {
-    if (!this.versions) return h("p", { class: "empty" }, this.failure || "Loading …");
+    if (!this.versions) return h("p", { class: "empty" }, this.failure || loading());
     const list = h(
       "ol",
       { class: "history" },

@@ -13,7 +13,7 @@ import { counted, inLine, number, showKey, size, when } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { mayWrite, mayWriteSome } from "../server/account.js";
 import { change } from "../server/api.js";
-import { hindrance } from "../server/connection.js";
+import { hindrance, loading } from "../server/connection.js";
 import { drafts, Editor } from "./editor.js";
 import { readEntry } from "./entry.js";
 import { History } from "./history.js";
@@ -207,7 +207,7 @@ export class KeyPane {
 
   #content() {
     if (this.failure) return h("p", { class: "empty" }, this.failure);
-    if (!this.loaded) return h("p", { class: "empty" }, "Loading …");
+    if (!this.loaded) return h("p", { class: "empty" }, loading());
     const writable = mayWrite(this.key);
     const { entry, history } = this;
     const shownHistory = this.linkTo(this.key, !history);

@@ -27,6 +27,7 @@ import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
 import { mayReadAll, mayWrite, mayWriteAll, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
+import { loading } from "../server/connection.js";
 import { secondary, showMissing } from "../server/secondary.js";
 import { SplitView } from "./split_view.js";
 
@@ -258,7 +259,7 @@ export class ConfigView extends SplitView {
 
   #content() {
     const { tab, lacking, refused, reports } = this.item;
-    if (tab !== this.tab) return h("p", { class: "empty" }, "Loading …");
+    if (tab !== this.tab) return h("p", { class: "empty" }, loading());
     if (lacking.length) {
       return h(
         "p",
@@ -496,7 +497,7 @@ export class ConfigView extends SplitView {
   /** Expands or collapses the diff of a revision. */
   async #toggle(revision) {
     if (!this.opened.delete(revision)) {
-      this.opened.set(revision, h("p", { class: "empty" }, "Loading …"));
+      this.opened.set(revision, h("p", { class: "empty" }, loading()));
       this.draw();
       try {
         const range = { from: revision - 1, to: revision };

@@ -13,7 +13,7 @@ import { VirtualList } from "../lib/virtual_list.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
 import { mayWriteSome } from "../server/account.js";
 import { urlOf } from "../server/api.js";
-import { hindrance } from "../server/connection.js";
+import { hindrance, loading } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
 
 /** How long the user may pause while typing before the search begins. */
@@ -282,7 +282,7 @@ export class KeysView {
       return h(
         "div",
         { key: `more ${item.path}`, class: `row more level-${Math.min(level, 12)}` },
-        item.failure || "Loading …",
+        item.failure || loading(),
       );
     }
     const link = linkTo(
