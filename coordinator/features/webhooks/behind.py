@@ -3,6 +3,11 @@
 The saved progress can't tell: nobody updates it while the webhook is paused, and most revisions change other keys.
 """
 
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate, pairwise
+from operator import xor
 from typing import NamedTuple
 
 from coordinator.features.webhooks.definitions import ROOT
@@ -22,6 +27,14 @@ class _Counted(NamedTuple):
     revisions: int
 
 
+class _Span(NamedTuple):
+    """The revisions after `after` and up to `until` that change `keys`."""
+
+    keys: Selector
+    after: int
+    until: int
+
+
 class WaitingRevisions:
     """Remembers its last count for each webhook, so that a page which polls reads only the new part of history."""
 
@@ -30,41 +43,75 @@ class WaitingRevisions:
         self._webhooks_max = webhooks_max
         self._counted: dict[tuple[str, Selector], _Counted] = {}
 
-    async def count(self, id: str, keys: Selector, after: int, slicer: TimeSlicer) -> int | None:
-        """Returns how many revisions after `after` change `keys`, or None if some of them are compacted."""
-        state = self._node.state
-        until, last = max(state.revision, after), self._counted.get((id, keys))
-        if after < state.compacted_revision:
-            return None
-        if last is None or not state.compacted_revision <= last.after <= after <= last.until:
-            last = _Counted(after, after, 0)
-        sent = await self._between(keys, last.after, after, slicer)
-        new = await self._between(keys, last.until, until, slicer)
-        if sent is None or new is None:
-            return None
+    async def count(
+        self, wanted: Mapping[str, tuple[Selector, int]], slicer: TimeSlicer
+    ) -> dict[str, int]:
+        """Returns for each id how many revisions after the given one change its keys, unless some are compacted."""
+        state, known, spans = self._node.state, dict[str, int](), list[_Span]()
+        for id, (keys, after) in wanted.items():
+            if after < state.compacted_revision:
+                continue
+            last = self._counted.get((id, keys))
+            if last is None or not state.compacted_revision <= last.after <= after <= last.until:
+                last = _Counted(after, after, 0)
+            known[id] = last.revisions
+            spans.append(_Span(keys, last.after, after))
+            spans.append(_Span(keys, last.until, max(state.revision, after)))
+        counts, found = await self._scan(spans, slicer), dict[str, int]()
         if len(self._counted) > 2 * self._webhooks_max:
             self._counted.clear()
-        now = self._counted[id, keys] = _Counted(after, until, last.revisions - sent + new)
-        return now.revisions
+        for id, at in zip(known, range(0, len(spans), 2), strict=True):
+            sent, new = spans[at : at + 2]
+            if at in counts and at + 1 in counts:
+                found[id] = known[id] - counts[at] + counts[at + 1]
+                self._counted[id, new.keys] = _Counted(sent.until, new.until, found[id])
+        return found
 
-    async def _between(
-        self, keys: Selector, after: int, until: int, slicer: TimeSlicer
-    ) -> int | None:
-        """Returns None if these revisions were compacted meanwhile."""
-        (low, high), count = bounds(keys), 0
-        for first in range(after + 1, until + 1, PAGE):
-            batches = self._node.state.batches(first, PAGE)
-            if isinstance(batches, Failure):
-                return None
-            for batch in batches:
-                # History has no batch for a cluster's first revision, so a page may reach into the next one.
-                if batch.revision > min(until, first + PAGE - 1):
-                    break
-                for event in batch.events:
-                    key = event.key
-                    if low <= key and (high is None or key < high) and not key.startswith(ROOT):
-                        count += 1
+    async def _scan(self, spans: Sequence[_Span], slicer: TimeSlicer) -> dict[int, int]:
+        """Reads each revision once, and returns the count of each span by its position, unless it was compacted."""
+        of_key = _covering(bounds(span.keys) for span in spans)
+        of_revision = _covering((span.after + 1, span.until + 1) for span in spans)
+        counts, lost = dict.fromkeys(range(len(spans)), 0), 0
+        cuts = sorted({cut + 1 for span in spans for cut in (span.after, span.until)})
+        for start, end in pairwise(cuts):
+            active = of_revision(start)
+            for first in range(start, end, PAGE) if active else ():
+                stop, tally = min(first + PAGE, end), Counter[int]()
+                batches = self._node.state.batches(first, stop - first)
+                if isinstance(batches, Failure):
+                    lost |= active
+                    continue
+                for batch in batches:
+                    # History has no batch for a cluster's first revision, so a page may reach into the next one.
+                    if batch.revision >= stop:
                         break
-                if slicer.due:
-                    await slicer.pause()
-        return count
+                    changed = 0
+                    for event in batch.events:
+                        if not event.key.startswith(ROOT):
+                            changed |= of_key(event.key)
+                    tally[changed & active] += 1
+                    if slicer.due:
+                        await slicer.pause()
+                for changed, revisions in tally.items():
+                    for at in _positions(changed):
+                        counts[at] += revisions
+                    await slicer.step()
+        return {at: count for at, count in counts.items() if not lost >> at & 1}
+
+
+def _covering[T: (int, bytes)](ranges: Iterable[tuple[T, T | None]]) -> Callable[[T], int]:
+    """Returns a function whose result has bit `n` set if the half-open range at position `n` contains its argument."""
+    flips = defaultdict[T, int](int)
+    for at, (low, high) in enumerate(ranges):
+        flips[low] ^= 1 << at
+        if high is not None:
+            flips[high] ^= 1 << at
+    edges = sorted(flips)
+    masks = [0, *accumulate((flips[edge] for edge in edges), xor)]
+    return lambda value: masks[bisect_right(edges, value)]
+
+
+def _positions(bits: int) -> Iterator[int]:
+    while bits:
+        yield (at := bits.bit_length() - 1)
+        bits ^= 1 << at

@@ -106,7 +106,7 @@ class WebhookManager:
         """Returns the webhooks that the user may see."""
         await _read(client)
         found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
-        return [await self._report(client, each) for each in found if _may_see(client.node, each)]
+        return await self._reports(client, [each for each in found if _may_see(client.node, each)])
 
     def holdings(self, users: Iterable[str]) -> tuple[str, int, int, Counter[str]]:
         """Returns what `doctor` and the metrics need to warn before `webhooks_max`, or a share of it, is reached."""
@@ -244,25 +244,24 @@ class WebhookManager:
         return webhook
 
     async def _report(self, client: Client, webhook: Webhook) -> Report:
-        progress = read_progress(self._node.state, webhook)
-        retry_ms = progress.retry_ms_of(webhook)
-        return Report(
-            webhook,
-            progress,
-            _state_of(webhook, progress),
-            await self._behind(client, webhook, progress),
-            retry_ms if retry_ms > self._node.clock.now_ms() else 0,
-        )
+        return (await self._reports(client, [webhook]))[0]
 
-    async def _behind(self, client: Client, webhook: Webhook, progress: Progress) -> int:
-        if not (progress.waiting or webhook.definition.paused):
-            return 0
-        count, keys = None, webhook.selector
-        # An owner who has lost the right to read the keys must not learn how often they change.
-        if client.node.rights.missing(Range(keys)) is None:
-            slicer = TimeSlicer(client.node.user)
-            count = await self._waiting.count(webhook.id, keys, progress.revision, slicer)
-        return max(self._node.state.revision - progress.revision, 0) if count is None else count
+    async def _reports(self, client: Client, webhooks: list[Webhook]) -> list[Report]:
+        reports, wanted, state = list[Report](), {}, self._node.state
+        for webhook in webhooks:
+            progress, behind = read_progress(state, webhook), 0
+            if progress.waiting or webhook.definition.paused:
+                behind = max(state.revision - progress.revision, 0)
+                # An owner who has lost the right to read the keys must not learn how often they change.
+                if client.node.rights.missing(Range(webhook.selector)) is None:
+                    wanted[webhook.id] = webhook.selector, progress.revision
+            if (retry_ms := progress.retry_ms_of(webhook)) <= self._node.clock.now_ms():
+                retry_ms = 0
+            reports.append(
+                Report(webhook, progress, _state_of(webhook, progress), behind, retry_ms)
+            )
+        counts = await self._waiting.count(wanted, TimeSlicer(client.node.user))
+        return [each._replace(behind=counts.get(each.webhook.id, each.behind)) for each in reports]
 
     def _require_networks(self) -> None:
         if not self._settings.webhook_networks:

@@ -2,7 +2,7 @@
 
 from coordinator.features.webhooks import behind
 from coordinator.features.webhooks.definitions import read_progress, read_webhook
-from coordinator.state.commands import Compact, RevokeRole
+from coordinator.state.commands import Compact, Put, RevokeRole, Txn, Write
 from tests.support.waiting import until
 from tests.unit.features.webhooks.conftest import Stage, Target
 
@@ -55,3 +55,32 @@ async def test_after_a_compaction_all_revisions_count(stage: Stage, target: Targ
     last = await stage.put("/a/x", "waits")
     found = await stage.show(id)
     assert found["behind"] >= last - found["revision"] > 2
+
+
+async def test_a_list_reads_history_once_for_all_webhooks(
+    stage: Stage, target: Target, monkeypatch
+) -> None:
+    monkeypatch.setattr(behind, "PAGE", 3)
+    state, expected = stage.bus.nodes[0].state, {}
+    for prefix in ("/a/", "/a/", "/a/b/", "/b/", "/"):
+        id = await stage.create(target, prefix=prefix)
+        await stage.ask("PATCH", f"/{id}", {"paused": True})
+        expected[id] = [prefix, 0]
+        for keys in (["/a/x"], ["/a/b/x", "/a/y", "/b/x"], ["/a0"]):
+            await stage.propose(Write(Txn((), tuple(Put(key.encode(), b"") for key in keys))))
+            for each in expected.values():
+                each[1] += any(key.startswith(each[0]) for key in keys)
+    read, batches = [], type(state).batches
+
+    def noting(self, first, limit):
+        found = batches(self, first, limit)
+        read.extend(batch.revision for batch in found)
+        return found
+
+    monkeypatch.setattr(type(state), "batches", noting)
+    for _ in range(2):
+        found = (await stage.ask("GET", ""))["webhooks"]
+        assert {each["id"]: each["behind"] for each in found} == {
+            id: count for id, (_, count) in expected.items()
+        }
+        assert len(read) == len(set(read))
