@@ -74,9 +74,8 @@ async def test_the_main_pages_work(program, node, root, tmp_path):
     key_file.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     async with open_firefox(program, tmp_path / "profile") as firefox:
 
-        async def save(review=".review"):
+        async def save():
             await firefox.click("button", "Review changes")
-            await firefox.wait_for(review)
             await firefox.click("button:enabled", "Save")
             await firefox.wait_for("body", "Saved as revision")
 
@@ -103,8 +102,7 @@ async def test_the_main_pages_work(program, node, root, tmp_path):
         await firefox.type("[name=pem]", public.decode())
         await firefox.click("dialog .primary")
         await firefox.wait_for("body:not(:has(dialog))")
-        # The merged values move the button when they arrive.
-        await save(".review .records")
+        await save()
         assert "Tr0ub4dor" not in root.get(DOCUMENT).text
         with root.config("shop", key_file=key_file) as config:
             assert config.current == {"password": "Tr0ub4dor"}

@@ -1,6 +1,7 @@
 """Config, Flags and Log out say what a click does, where a list ends, and which document programs use or refuse."""
 
 import json
+import re
 from dataclasses import dataclass
 
 import pytest
@@ -48,6 +49,32 @@ def test_a_rollback_shows_the_merged_values_and_spares_shared_settings(page, roo
     with root.config("cart") as merged:
         assert dict(merged.current) == {"port": 80, "timeout": 6}
     root.delete("/config/application/default.yaml")
+
+
+@pytest.mark.parametrize("view", ["config/late?document=default.yaml", "keys?key={key}"])
+@pytest.mark.parametrize(("values", "width"), [(1, 1280), (60, 1280), (60, 390)])
+def test_a_click_on_save_outlasts_the_arrival_of_the_merged_values(page, root, view, values, width):
+    key, held, before = "/config/late/default.yaml", [], page.viewport_size
+    root.put(key, "a: 1\n")
+    page.set_viewport_size({"width": width, "height": 720})
+    page.route(re.compile("preview="), lambda route: held.append(route))
+    try:
+        open_as(page, "root", view.format(key=key))
+        button(page, "Edit").click()
+        text = json.dumps({f"n{number}": 1 for number in range(values)})
+        page.get_by_role("textbox", name="Value").fill(text)
+        with page.expect_request(re.compile("preview=")):
+            button(page, "Review changes").click()
+        button(page, "Save").hover()
+        page.mouse.down()
+        held.pop().continue_()
+        page.get_by_role("region", name="Merged values").wait_for()
+        page.mouse.up()
+        page.get_by_text("Saved as revision").wait_for()
+        assert root.get(key).text == text
+    finally:
+        page.unroute_all()
+        page.set_viewport_size(before)
 
 
 def test_older_changes_come_on_request(page, root):

@@ -351,7 +351,7 @@ export class Editor {
       this.#fault(),
       h(
         "footer",
-        null,
+        { key: "footer" },
         h(
           "button",
           {
