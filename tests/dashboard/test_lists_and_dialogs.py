@@ -9,12 +9,14 @@ from queue import Queue
 
 import pytest
 
+from coordinator.catalog.reading.index import EMPTIED_MAX
 from coordinator.tools.localcluster import launch
 from coordinator_client import Put, connect
 from tests.cluster.harness import Cluster
 from tests.dashboard.actions import FLAG, confirm
 from tests.dashboard.checks import SETTLED, check_view, notice, rows
 from tests.support.certificates import Authority
+from tests.unit.access.teams import eureka_instance
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard"), pytest.mark.timeout(300)]
 
@@ -144,6 +146,18 @@ def test_a_session_says_when_it_has_more_locks_than_are_listed(page, client):
         page.get_by_role("dialog").get_by_text("Only the first 100 are listed.").wait_for()
 
 
+def test_ending_a_holder_leads_back_to_the_filtered_locks(page, client):
+    with client.session(60) as ended, client.session(60) as other:
+        client.put("/locks/job-1/write-1", "", session=ended)
+        client.put("/locks/job-2/write-1", "", session=other)
+        page.goto("/#/sessions/locks?search=job-")
+        rows(page, "Locks and elections").first.get_by_role("link").last.click()
+        page.get_by_role("link", name="All locks and elections").wait_for()
+        page.get_by_role("button", name="End session").click()
+        confirm(page, "End session")
+        page.wait_for_url("**/sessions/locks?search=job-")
+
+
 def test_ending_the_session_of_a_node_warns(page, client, authority, nodes):
     with webhook(client, authority, "/own/") as (_, values):
         page.goto("/#/sessions?search=deliveries")
@@ -227,6 +241,42 @@ def test_an_emptied_page_does_not_deny_the_pages_before_it(page, client):
         page.get_by_role("link", name="last-100").wait_for()
         client.delete("/locks/last-100/write-1")
         page.get_by_text("There are no more after the previous page.").wait_for()
+
+
+def test_a_machine_is_found_by_each_of_its_names(page):
+    for number in range(10):
+        body = eureka_instance("ALIASED", str(number), "10.7.0.1", hostName=f"alias-{number}")
+        assert page.request.post("/eureka/apps/ALIASED", data=body).ok
+    page.goto("/#/machines?search=alias-9")
+    rows(page, "Machines").get_by_text("and 2 more").wait_for()
+    page.get_by_role("link", name="10.7.0.1").click()
+    page.locator(".heading").get_by_text("alias-9").wait_for()
+
+
+def test_services_says_that_it_forgets_emptied_ones(page, client):
+    keys = (f"/services/emptied-{number}/instances/a" for number in range(EMPTIED_MAX + 1))
+    instance = json.dumps({"address": "10.7.0.2", "port": 80})
+    client.txn().then(*(Put(key, instance) for key in keys)).commit(bulk=True)
+    page.goto("/#/services?search=emptied-")
+    rows(page, "Services").first.wait_for()
+    note = page.get_by_text(f"Only the last {EMPTIED_MAX:,} services that lost")
+    assert not note.count()
+    client.delete("/services/emptied-", prefix=True)
+    note.wait_for()
+
+
+def test_roles_filters_and_counts_all_permissions(page, client):
+    client.add_role("wide")
+    with ThreadPoolExecutor(16) as threads:
+        list(
+            threads.map(
+                lambda n: client.grant_permission("wide", "read", f"/wide/{n:04}"), range(1002)
+            )
+        )
+    page.goto("/#/access/roles?search=/wide/1001")
+    rows(page, "Roles").get_by_text("and 997 more").wait_for()
+    page.get_by_role("link", name="wide").click()
+    page.get_by_text("These are the first 1,000 of 1,002 rights.").wait_for()
 
 
 def listen(page, channel):

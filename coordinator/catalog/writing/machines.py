@@ -11,7 +11,7 @@ import ipaddress
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import batched
+from itertools import batched, islice
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -46,7 +46,7 @@ from coordinator_common.services import service_rules as rules
 INSTANCES_MAX = 10_000
 """The largest number of instances on one machine. A request to show or drain a machine with more is refused."""
 NAMES_MAX = 8
-"""The largest number of names that a reply lists for one machine."""
+"""The largest number of a machine's names that its record and a list of machines have."""
 REASON_LENGTH_MAX = 1_000
 TOGETHER = 64
 """How many writes a drain proposes at a time."""
@@ -98,10 +98,15 @@ class Machine:
     """A machine and the instances on it that the user may see, sorted by service and then by registration."""
 
     address: str
-    names: list[str] = field(default_factory=list)
+    all_names: dict[str, None] = field(default_factory=dict)
     instances: list[Instance] = field(default_factory=list)
     drained: bool = False
     """Whether the machine has a record, so that instances that start there get no calls."""
+
+    @property
+    def names(self) -> list[str]:
+        """The first of `all_names`."""
+        return list(islice(self.all_names, NAMES_MAX))
 
     def add(self, instance: Instance, name: str) -> None:
         """Adds an instance. `name` is the name that the instance gives for the machine, and may be empty."""
@@ -109,9 +114,9 @@ class Machine:
         self.add_name(name)
 
     def add_name(self, name: str) -> None:
-        """Adds a name of the machine, unless it is empty or known, or there are enough."""
-        if name and name not in self.names and len(self.names) < NAMES_MAX:
-            self.names.append(name)
+        """Adds a name of the machine, unless it is empty."""
+        if name:
+            self.all_names[name] = None
 
 
 def order_of(address: str) -> tuple[int, bytes, str]:

@@ -207,7 +207,7 @@ class MachineApi:
         recorded = machines.would_last(node, call.caller.catalog, found.address)
         machine = Machine(
             address=found.address,
-            names=found.names,
+            names=list(found.all_names),
             count=len(found.instances),
             in_service=0,
             drained=0,

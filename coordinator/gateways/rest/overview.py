@@ -106,8 +106,8 @@ class Row(Struct, kw_only=True):
     more: Annotated[
         dict[str, int],
         Meta(
-            description="The fields `versions`, `tags` and `services` list at most 8 values each. This field says "
-            "how many values each of them omits."
+            description="The fields `versions`, `tags`, `services` and `names` list at most 8 values each. This field "
+            "says how many values each of them omits."
         ),
     ] = {}
 
@@ -255,7 +255,7 @@ class Tables:
         await catch_up(call)
         found = await machines.list_machines(call.caller.catalog, call.node)
         slicer = TimeSlicer(call.node.user)
-        entries = [await self._entry(m.address, m.instances, slicer, m.names) for m in found]
+        entries = [await self._entry(m.address, m.instances, slicer, [*m.all_names]) for m in found]
         return await _table(call, query, start, entries)
 
     async def _entry(
@@ -295,8 +295,9 @@ class Tables:
                 (display_name(name), *row.versions, *row.tags),
             )
         else:
-            row.services, row.names = _most(services), names
-            cut, words = {"services": services}, (", ".join(names), *services, *spelled)
+            row.services, row.names = _most(services), names[:VALUES_IN_ROW]
+            cut = {"services": services, "names": Counter(names)}
+            words = (", ".join(names), *services, *spelled)
         row.more = {k: len(v) - VALUES_IN_ROW for k, v in cut.items() if len(v) > VALUES_IN_ROW}
         order = (
             (0, display_name(name).lower().encode(), name)

@@ -123,7 +123,9 @@ class RoleDetails(Struct, kw_only=True):
     grants: (
         Annotated[
             list[Grant],
-            Meta(description="The role's permissions in the form that `PATCH /roles` accepts."),
+            Meta(
+                description="All of the role's permissions, in the form that `PATCH /roles` accepts."
+            ),
         ]
         | UnsetType
     ) = UNSET
@@ -193,7 +195,7 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
         found, texts, terms = _role(role), [role.name], []
         found.etag = etag_of_account(role) if query.name else UNSET
         if query.grants:
-            found.grants = await grants_of(role.permissions[:PARTS_SHOWN], layout, slicer)
+            found.grants = await grants_of(role.permissions, layout, slicer)
         for grant in found.grants or ():
             if grant.access:
                 texts += grant.key or "", grant.end or ""

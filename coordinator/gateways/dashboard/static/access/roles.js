@@ -22,6 +22,7 @@ import {
 import { confirmAccount, fillIn } from "./form.js";
 import { keysOf } from "./key_ranges.js";
 
+const SHOWN_MAX = 1000;
 const EVERYTHING = "everything, including administration";
 const ACCESS = [
   ["read", "read"],
@@ -146,7 +147,7 @@ const revoke = (role, grant, lost = grant) =>
   });
 
 function rolePage(role, purposes, reload) {
-  const { name, grants, permissions, permission_count: count } = role;
+  const { name, grants } = role;
   const title = heading(
     inLine(name),
     !isProtected(name) && rootButton("Delete", () => deleteRole(name), { class: "danger" }),
@@ -171,17 +172,17 @@ function rolePage(role, purposes, reload) {
       "Rights",
       rootButton("Grant rights", () => grantTo(name, purposes).then(reload)),
       grants.length
-        ? table("Rights", grants, (grant) => JSON.stringify(grant), [
+        ? table("Rights", grants.slice(0, SHOWN_MAX), (grant) => JSON.stringify(grant), [
             { title: "Right", cell: inWords },
             { title: "Allows", cell: (grant) => described(meaning(grant)) },
             { title: "Actions", cell: removal, kind: "buttons" },
           ])
         : h("p", { class: "quiet" }, "None yet."),
-      count > permissions.length &&
+      grants.length > SHOWN_MAX &&
         h(
           "p",
           { class: "caution" },
-          `These are the first ${number(permissions.length)} of ${number(count)} permissions. `,
+          `These are the first ${number(SHOWN_MAX)} of ${number(grants.length)} rights. `,
           h("code", null, "coordctl role get"),
           " prints all.",
         ),

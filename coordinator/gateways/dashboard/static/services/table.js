@@ -25,6 +25,8 @@ export const HEALTHS = {
 };
 /** How many values the node sends for a filter. */
 const CHOICES_MAX = 200;
+/** How many services without instances the node remembers. */
+const EMPTIED_MAX = 1000;
 const STATES = ["passing", "warning", "critical", "unknown", "starting", "draining", "maintenance"];
 
 /**
@@ -173,7 +175,15 @@ export const serviceTable = (page, listing) =>
       search: "Name, version or tag",
       healths: HEALTHS,
       columns: COLUMNS,
-      choices: choicesOf(page, listing),
+      choices: [
+        choicesOf(page, listing),
+        (page.healths.empty ?? 0) + (page.healths.dead ?? 0) >= EMPTIED_MAX &&
+          h(
+            "span",
+            { class: "quiet" },
+            `Only the last ${number(EMPTIED_MAX)} services that lost their instances are listed.`,
+          ),
+      ],
       empty: h(
         "div",
         { class: "empty" },

@@ -32,7 +32,10 @@ function holdersOf({ holders, contenders }) {
         "div",
         null,
         clipped(maskedText(value)),
-        below(session && ["session ", sessionLink(session)], author && [" of ", inLine(author)]),
+        below(
+          session && ["session ", sessionLink(session, "locks")],
+          author && [" of ", inLine(author)],
+        ),
       ),
     ),
     holders > shown.length && below(`and ${number(holders - shown.length)} more`),
@@ -63,7 +66,11 @@ const LOCK = {
       table("Contenders", lock.contenders, (_, index) => index, [
         { title: "Role", cell: (each) => roleOf(lock, each), kind: "short" },
         { title: "Value", cell: ({ value }) => inLine(maskedText(value)) },
-        { title: "Session", cell: ({ session }) => session && sessionLink(session), kind: "short" },
+        {
+          title: "Session",
+          cell: ({ session }) => session && sessionLink(session, "locks"),
+          kind: "short",
+        },
         { title: "User", cell: ({ author }) => inLine(author ?? "") },
         { title: "Written", cell: ({ time }) => ago(time), kind: "short" },
         { title: "Created at revision", cell: ({ created }) => created, kind: "number" },

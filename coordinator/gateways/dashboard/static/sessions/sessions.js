@@ -70,7 +70,16 @@ function warningOf({ protocol, metadata: { member, purpose } }) {
   );
 }
 
-const end = (id) =>
+/**
+ * Returns the link to the list that has led to a session, and its text.
+ * @returns {[string, string]}
+ */
+const listOf = (listing) =>
+  listing.text("from") === "locks"
+    ? [linkTo("sessions/locks"), "All locks and elections"]
+    : [linkTo("sessions"), "All sessions"];
+
+const end = (id, list) =>
   confirmChange("end-session", async () => {
     const session = await read(`/sessions/${id}`);
     const { keys, etag } = session;
@@ -79,7 +88,7 @@ const end = (id) =>
     return {
       title: `End session ${id}`,
       text: [
-        `It loses its ${counted(keys, "key")}, with the instances and the places in queues that they stand for. `,
+        `It loses its ${counted(keys, "key")}, and so any lock, instance or place in a queue. `,
         held && [
           "Others can then take ",
           h("b", null, clipped(held)),
@@ -106,7 +115,7 @@ const end = (id) =>
         if (namesOfHeld(await readLocks(id)) !== held) throw outdated();
         await write("DELETE", `/sessions/${id}`);
         notify(`Session ${id} has ended.`);
-        go(asLeft(linkTo("sessions")));
+        go(asLeft(list));
       },
     };
   });
@@ -114,20 +123,20 @@ const end = (id) =>
 /** @type {import("../views/tab_view.js").Page & {parameter: string}} */
 const SESSION = {
   parameter: "id",
-  head: (listing) => backTo(linkTo(listing.path), "All sessions"),
+  head: (listing) => backTo(...listOf(listing)),
   async read(listing) {
     const { id } = listing.query("id");
     const session = await read(`/sessions/${id}`);
     return { session, ...(await readLocks(id)) };
   },
-  draw: ({ session, ...found }) => [
+  draw: ({ session, ...found }, listing) => [
     h(
       "div",
       { class: "heading" },
       h("h2", null, `Session ${session.id}`),
       changeButton(
         session.may_close,
-        { class: "danger", onclick: () => end(session.id) },
+        { class: "danger", onclick: () => end(session.id, listOf(listing)[0]) },
         "End session",
       ),
     ),

@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { below, clipped } from "../lib/table.js";
-import { inLine } from "../lib/text.js";
+import { inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { MACHINE } from "../services/machine_page.js";
 import {
@@ -25,9 +25,10 @@ const COLUMNS = [
   {
     title: "Machine",
     order: "name",
-    cell: ({ name, names }) => [
+    cell: ({ name, names, more }) => [
       h("a", { href: linkTo("machines", { machine: encodeURIComponent(name) }) }, inLine(name)),
       below(clipped(names.join(", "))),
+      more.names > 0 && below(`and ${number(more.names)} more`),
     ],
   },
   HEALTH_COLUMN,
