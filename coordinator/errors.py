@@ -193,7 +193,7 @@ def outdated() -> RequestError:
     )
 
 
-def too_large(what: str, size: int, size_max: int) -> RequestError:
+def too_large(what: str, size: int | str, size_max: int) -> RequestError:
     """Returns the error for a request that exceeds a limit."""
     return _exceeded(f"{what} is {size}, the limit is {size_max}", size_max)
 

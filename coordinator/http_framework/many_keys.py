@@ -39,7 +39,7 @@ def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValu
     query = Range(selector, revision, limit)
     result = unwrap(node.state.range(query, counted=False, archived=True))
     if result.more:
-        raise too_large("the number of keys", limit + 1, limit)
+        raise too_large("the number of keys", f"at least {limit + 1}", limit)
     return result.kvs
 
 
@@ -78,10 +78,13 @@ def check_size(
         raise too_large("the number of keys", len(ops), limits.import_keys_max)
     size = more_bytes + sum(len(put.key) + len(put.value) for put in puts)
     size += OPERATION_OVERHEAD_BYTES * (len(ops) + len(compares))
-    # Members send a transaction to each other in a single frame, so it must fit into one.
-    size_max = limits.peer_frame_size_bytes_max // 2
-    if size > size_max:
+    if size > (size_max := size_bytes_max(limits)):
         raise too_many_bytes("the size of all keys and values", size, size_max)
+
+
+def size_bytes_max(limits: Limits) -> int:
+    """Returns the size of the largest transaction. Members send it to each other in a single frame."""
+    return limits.peer_frame_size_bytes_max // 2
 
 
 async def run(node: UserNode, txn: Txn) -> int | None:

@@ -1,6 +1,7 @@
 """The view Keys does what its dialogs say, and its lists say where they end."""
 
 import json
+import re
 from itertools import batched
 
 import pytest
@@ -104,6 +105,38 @@ def test_a_large_file_with_a_fault_changes_nothing(page, root, tmp_path, end, me
     assert not stored(root, "/damaged/")
 
 
+@pytest.mark.parametrize("lost", ["request", "reply"])
+def test_an_interrupted_import_says_how_far_it_got_and_can_be_finished(page, root, tmp_path, lost):
+    prefix = f"/interrupted/{lost}/"
+    for number in range(4):
+        root.put(f"{prefix}{number}", "x" * 900_000, ttl_s=None if number else 600)
+    before, shown = stored(root, prefix), []
+    page.goto(f"/#/keys?folder={prefix}")
+    file = export(page, tmp_path)
+    root.delete(prefix, prefix=True)
+
+    def interrupt(route):
+        if len(stored(root, prefix)) < 2:
+            return route.continue_()
+        shown.append(page.locator("#notices").inner_text())
+        if lost == "reply":
+            route.fetch()
+        return route.abort("connectionreset")
+
+    page.route(re.compile("/api/v1/import"), interrupt)
+    try:
+        with notice(page, "stopped after at least 2 of 4 keys. Import the file again"):
+            import_file(page, file)
+    finally:
+        page.unroute_all()
+    assert "Written: 2 of 4 keys" in shown[0]
+    assert len(stored(root, prefix)) == 2 + (lost == "reply")
+    with notice(page, "4 keys imported"):
+        import_file(page, file)
+    assert stored(root, prefix) == before
+    assert root.get(f"{prefix}0").session
+
+
 def test_folders_keep_their_acls_in_an_import_in_parts(page, root, tmp_path):
     details = {"znode": {"acl": [{"perms": 31, "scheme": "ip", "id": "127.0.0.1"}]}}
     folders = [{"folder": f"/zk/parts/{number}/", "details": details} for number in range(4)]
@@ -188,6 +221,47 @@ def test_a_key_that_is_also_a_folder_offers_a_choice(page, root, action, end):
         expected = {name: name for name in (names if action == "Copy" else names - taken)}
         expected |= {f"b{name[1:]}": name for name in taken if action != "Delete"}
         assert stored(root, top) == {(top + k).encode(): v.encode() for k, v in expected.items()}
+
+
+def test_a_key_that_is_also_a_folder_leads_to_the_folder(page, root):
+    store(root, {"/also": "", "/also/below": ""})
+    page.reload()
+    page.get_by_role("treeitem", name="also/").locator(".name").click()
+    page.get_by_role("treeitem", name="below").wait_for()
+    page.get_by_role("link", name="Open the folder").click()
+    page.get_by_role("button", name="Export").wait_for()
+    assert page.url.endswith("folder=/also/")
+
+
+@pytest.mark.parametrize(("count", "size"), [(10_001, 1), (5, 900_000)])
+def test_a_folder_too_large_for_one_step_gets_no_promise(page, root, count, size):
+    top = f"/huge{count}"
+    for batch in batched(range(count), 2000 if size == 1 else 1, strict=False):
+        store(root, {f"{top}/{number}": "x" * size for number in batch})
+    root.put(top, "")
+    for action, command in (("Rename", "coordctl mv"), ("Copy", "coordctl cp")):
+        page.goto(f"/#/keys?folder={top}/")
+        page.get_by_role("button", name="Export").wait_for()
+        with notice(page, command):
+            click(page, action)
+        page.goto(f"/#/keys?key={top}")
+        page.get_by_role("button", name="Edit").wait_for()
+        assert command in dialog_text(page, action)
+        assert not page.get_by_label("keys below").count()
+        confirm(page, "Cancel")
+    root.delete(top, prefix=True)
+
+
+@pytest.mark.parametrize(
+    ("folder", "meanings"),
+    [("/services/ok/", ["deregistered"]), ("/system/mine/", ["webhooks"]), ("/servicesX/", [])],
+)
+def test_delete_all_says_what_the_keys_stand_for(page, root, folder, meanings):
+    root.put(f"{folder}note", "")
+    page.goto(f"/#/keys?folder={folder}")
+    page.get_by_role("link", name="note").last.wait_for()
+    text = dialog_text(page, "Delete all")
+    assert [word for word in ("deregistered", "webhooks") if word in text] == meanings
 
 
 def test_combining_never_repeats_a_name(page, root):

@@ -18,6 +18,7 @@ from coordinator.http_framework.many_keys import (
     keys_changed,
     nothing_new,
     read_all,
+    size_bytes_max,
 )
 from coordinator.http_framework.parts import send_parts
 from coordinator.http_framework.reviews import WriteChecks, Writes
@@ -247,6 +248,10 @@ class ExportSummary(Struct, kw_only=True):
             "those below `/system/dead/`."
         ),
     ]
+    too_large: Annotated[
+        bool,
+        Meta(description="Whether the keys alone exceed the limits of one request to copy them."),
+    ] = False
     written: Annotated[
         int, Meta(description="The number of selected keys that were written after `since`.")
     ] = 0
@@ -525,7 +530,7 @@ class SubtreeApi:
         found = ExportSummary(
             revision=node.state.revision, keys=0, left_out=0, movable=True, first_written=[]
         )
-        after, slicer = b"", TimeSlicer(node.user)
+        after, size, slicer = b"", 0, TimeSlicer(node.user)
         while True:
             wanted = Range(selector, found.revision, SUMMARY_PAGE, start_after=after)
             page = unwrap(node.state.range(wanted, counted=False))
@@ -535,6 +540,7 @@ class SubtreeApi:
                 found.keys += 1
                 copied = self._is_copied(kv, kind)
                 found.left_out += not copied
+                size += copied * len(kv.value)
                 found.withheld += copied and lacks_secrets(kv.key, kv.value)
                 found.movable = found.movable and self._is_movable(kv, kind)
                 if query.since is not None and kv.mod_revision > query.since:
@@ -543,6 +549,8 @@ class SubtreeApi:
                         found.first_written.append(kv.key.decode(errors="backslashreplace"))
             if not page.more:
                 break
+        limits = node.limits
+        found.too_large = found.keys > limits.import_keys_max or size > size_bytes_max(limits)
         if query.rehearse:
             found.refusal = await self._refusal_of_import(call, selector, found.revision)
         return found

@@ -2,7 +2,7 @@
 
 import { fromBinary, toBinary, toUtf8 } from "../lib/bytes.js";
 import { isJson, parse, stringify } from "../lib/json.js";
-import { counted } from "../lib/text.js";
+import { counted, number } from "../lib/text.js";
 
 /** The size of a part at first. A part that the node finds too large is halved. */
 const PART_LENGTH = 1 << 20;
@@ -45,11 +45,11 @@ function compact(line, { value, ...others }) {
 function cut(bytes) {
   const pieces = /** @type {Piece[]} */ ([]);
   const keys = new Set();
-  let [header, text, row, number, line, isQuoted] = ["", "", "", 0, 1, false];
+  let [header, text, row, last, line, isQuoted] = ["", "", "", 0, 1, false];
   let total;
   for (const each of linesOf(bytes)) {
-    number += 1;
-    if (number === 1 && each.trim() === CSV_HEADER) {
+    last += 1;
+    if (last === 1 && each.trim() === CSV_HEADER) {
       [header, line] = [each, 2];
       continue;
     }
@@ -68,10 +68,10 @@ function cut(bytes) {
     [text, row] = [text + row, ""];
     if (key === undefined) continue;
     if (keys.has(key))
-      throw new Error(`Nothing was imported. The key in line ${number} is there twice.`);
+      throw new Error(`Nothing was imported. The key in line ${last} is there twice.`);
     keys.add(key);
     pieces.push({ text, line });
-    [text, line] = ["", number + 1];
+    [text, line] = ["", last + 1];
   }
   if ((text + row).trim()) pieces.push({ text: text + row, line });
   if (!header && total === undefined) return null;
@@ -79,7 +79,7 @@ function cut(bytes) {
     throw new Error(
       `Nothing was imported. The file should have ${counted(total, "key")}, as its last line says.`,
     );
-  return { header, pieces };
+  return { header, pieces, count: keys.size };
 }
 
 /** @param {Piece[]} pieces */
@@ -101,10 +101,11 @@ function* partsOf(pieces) {
  *
  * @param {File} file
  * @param {(body: BodyInit, dryRun: boolean) => Promise<Result>} post
+ * @param {Text} progress Is updated to say how far the import is.
  * @returns {Promise<Result | null>}
  */
-export async function importInParts(file, post) {
-  const { header = "", pieces } = cut(new Uint8Array(await file.arrayBuffer())) ?? {};
+export async function importInParts(file, post, progress) {
+  const { header = "", pieces, count = 0 } = cut(new Uint8Array(await file.arrayBuffer())) ?? {};
   if (!pieces) return null;
   const sum = { written: 0, left_out: 0 };
   const run = async (part, dryRun) => {
@@ -121,14 +122,20 @@ export async function importInParts(file, post) {
       const before = part[0].line - (header ? 2 : 1);
       error.message = error.message.replace(/(?<=^line )\d+/, (line) => Number(line) + before);
       if (dryRun) throw error;
-      const done = `The import has stopped after ${counted(sum.written, "key")}.`;
+      // The node may have written a part whose reply was lost.
+      const done = `The import has stopped after at least ${number(sum.written)} of ${counted(count, "key")}.`;
       throw new Error(`${done} Import the file again to finish it. ${error.message}`, {
         cause: error,
       });
     }
   };
   for (const dryRun of [true, false]) {
-    for (const part of partsOf(pieces)) await run(part, dryRun);
+    let done = 0;
+    for (const part of partsOf(pieces)) {
+      progress.data = `${dryRun ? "Checked" : "Written"}: ${number(done)} of ${counted(count, "key")}.`;
+      await run(part, dryRun);
+      done += part.length;
+    }
   }
   return sum;
 }

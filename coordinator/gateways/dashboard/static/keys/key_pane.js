@@ -11,8 +11,8 @@ import { folderOf, keyToUrl, textOfKey } from "../lib/keys.js";
 import { maskedBytes, secretsButton } from "../lib/secrets.js";
 import { counted, inLine, number, showKey, size, when } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
-import { mayWrite, mayWriteSome } from "../server/account.js";
-import { change } from "../server/api.js";
+import { mayReadAll, mayWrite, mayWriteSome } from "../server/account.js";
+import { change, read } from "../server/api.js";
 import { hindrance, loading } from "../server/connection.js";
 import { drafts, Editor } from "./editor.js";
 import { readEntry } from "./entry.js";
@@ -22,6 +22,13 @@ import { copyKeys, deleteKeys, folderChoice, possibleMoves, regardlessField } fr
 import { formsOf, showValue } from "./value.js";
 
 const FORMS = { json: "JSON", text: "Text", hex: "Hex" };
+
+const hasKeys = (prefix) =>
+  mayReadAll(prefix) &&
+  read("/children", { path: keyToUrl(prefix), limit: 1 }).then(
+    ({ children }) => children.length > 0,
+    () => false,
+  );
 
 export class KeyPane {
   /**
@@ -33,6 +40,7 @@ export class KeyPane {
     this.draw = draw;
     this.entry = /** @type {import("./entry.js").Entry | null} */ (null);
     this.loaded = false;
+    this.isFolder = false;
     this.possible = { copy: true, rename: true };
     this.failure = "";
     this.form = /** @type {import("./value.js").Form | null} */ (null);
@@ -52,9 +60,10 @@ export class KeyPane {
 
   async load() {
     try {
-      [this.entry, this.possible] = await Promise.all([
+      [this.entry, this.possible, this.isFolder] = await Promise.all([
         readEntry(this.key),
         possibleMoves(this.key),
+        hasKeys(`${this.key}/`),
       ]);
       this.failure = "";
       this.loaded = true;
@@ -240,6 +249,13 @@ export class KeyPane {
           button("rename", "Rename", () => this.#copy(true), "", writable && this.possible.rename),
           button("remove", "Delete", () => this.#delete(), "danger"),
         ],
+        entry &&
+          this.isFolder &&
+          h(
+            "a",
+            { class: "button", href: linkTo("keys", { folder: keyToUrl(`${this.key}/`) }) },
+            "Open the folder",
+          ),
         !writable && readOnly(),
       ),
       entry ? this.#facts(entry) : h("p", { class: "empty" }, "This key does not exist."),

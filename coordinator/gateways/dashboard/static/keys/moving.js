@@ -16,11 +16,22 @@ import { inUse, lockBelow } from "./lock_guard.js";
 const LEFT_OUT =
   "Keys of sessions, such as instances and locks, and the cluster's own records are left out.";
 
+/** What else ends with the keys of the folders that the cluster gives a meaning. */
+const MEANINGS = [
+  ["/services/", "Instances whose keys are deleted are deregistered, and get no more calls."],
+  ["/config/", "Programs lose the settings of deleted documents."],
+  ["/flags/", "For a deleted flag, programs use the default in their code."],
+  ["/system/", "These keys hold the cluster's own data, such as webhooks and schemas."],
+];
+
 const BREAK_LOCKS = {
   name: "breakLocks",
   label: "Also delete locks that are in use, although their holders may go on working",
   checkbox: true,
 };
+
+const tooLargeTo = (verb) =>
+  `The folder is too large to ${verb} in one step. Use coordctl ${verb === "copy" ? "cp" : "mv"}.`;
 
 /** Asks the node how many keys a name or prefix covers, and how many of them an export or a copy leaves out. */
 const summarise = (name, isPrefix, since = undefined, rehearse = false) =>
@@ -38,7 +49,8 @@ export async function folderChoice(key, verb, since = undefined) {
   const summary = prefix.length > 1 && mayReadAll(prefix) && (await summarise(prefix, true, since));
   const count = summary ? summary.keys - Number(prefix === key) : 0;
   if (count <= 0) return { fields: [] };
-  const offered = verb === "copy" || mayWriteAll(prefix);
+  const tooLarge = verb !== "delete" && summary.too_large;
+  const offered = !tooLarge && (verb === "copy" || mayWriteAll(prefix));
   const label = [
     `Also ${verb} the ${counted(count, "key")} below `,
     h("code", null, showKey(prefix)),
@@ -50,6 +62,7 @@ export async function folderChoice(key, verb, since = undefined) {
       "p",
       null,
       `It is also a folder, whose keys are left as they are${offered ? " unless you include them" : ""}.`,
+      tooLarge && ` ${tooLargeTo(verb)}`,
     ),
     fields: offered ? [{ name: "below", label: h("span", null, label), checkbox: true }] : [],
   };
@@ -121,6 +134,7 @@ export async function copyKeys(from, { move, isFolder = false }) {
     summary = await summarise(from, isFolder, former?.revision);
     if (!movesOf(summary)[verb])
       throw new Error(`Keys that are gone, in use, or the cluster's own can't be ${done}.`);
+    if (summary.too_large) throw new Error(tooLargeTo(verb));
     const folder = isFolder ? { fields: [] } : await folderChoice(from, verb, former?.revision);
     return {
       title: action,
@@ -158,7 +172,11 @@ export async function copyKeys(from, { move, isFolder = false }) {
           move,
           revision: values.regardless ? null : summary.revision,
         };
-        const { keys, revision, left_out: leftOut } = await write("POST", "/copy", document);
+        const copied = await write("POST", "/copy", document).catch((error) => {
+          if (below && isTooLarge(error)) error.message += `. ${tooLargeTo(verb)}`;
+          throw error;
+        });
+        const { keys, revision, left_out: leftOut } = copied;
         const rest = leftOut ? `; ${number(leftOut)} of sessions left out` : "";
         const text = `${counted(keys, "key")} ${done}${rest}.`;
         const application = !below && keys > 0 && applicationOf(to);
@@ -204,6 +222,7 @@ export function deleteKeys(prefix, key = prefix) {
             h("code", null, showKey(key)),
             " is deleted too. It is not in the folder's export.",
           ),
+        MEANINGS.map(([folder, text]) => prefix.startsWith(folder) && h("p", null, text)),
         showLeftOut("An export", summary),
         summary.refusal &&
           caution(
@@ -351,9 +370,10 @@ export async function importKeys(prefix) {
         };
         const result = await post(file).catch(async (error) => {
           if (!isTooLarge(error)) throw error;
-          const parts = file && !replace ? importInParts(file, post) : null;
-          if (parts)
-            notify("The file is being imported in parts. Keep this page open.", { until: parts });
+          const progress = new Text();
+          const parts = file && !replace ? importInParts(file, post, progress) : null;
+          const text = ["The file is being imported in parts. Keep this page open. ", progress];
+          if (parts) notify(text, { until: parts });
           const sum = await parts;
           if (sum) return sum;
           throw new Error(

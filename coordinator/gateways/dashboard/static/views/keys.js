@@ -321,8 +321,7 @@ export class KeysView {
   #click(event, item) {
     this.active = item;
     const onFold = event.target.closest(".fold");
-    if (item.isFolder && (onFold || !item.isKey))
-      this.tree.setOpen(item, onFold ? !item.open : true);
+    if (item.isFolder) this.tree.setOpen(item, onFold ? !item.open : true);
     if (onFold && item.isFolder) event.preventDefault();
     this.drawTree();
   }
