@@ -137,6 +137,29 @@ def test_an_interrupted_import_says_how_far_it_got_and_can_be_finished(page, roo
     assert root.get(f"{prefix}0").session
 
 
+def test_log_out_asks_while_an_import_runs(page, root, tmp_path):
+    lines = [{"key": f"/running/{number}", "value": "x" * 900_000} for number in range(4)]
+    (file := tmp_path / "keys.jsonl").write_text("\n".join(map(json.dumps, [*lines, {"total": 4}])))
+    page.goto("/#/keys?folder=/running/")
+    held = []
+    page.route(re.compile("/import.*dry_run"), lambda route: held.append(route), times=1)
+    import_file(page, file)
+    page.get_by_text("Checked: 0 of 4 keys").wait_for()
+    click(page, "Log out")
+    page.get_by_role("dialog").get_by_text("the rest of the import of keys.jsonl").wait_for()
+    confirm(page, "Cancel")
+    with notice(page, "4 keys imported"):
+        held.pop().continue_()
+    click(page, "Log out")
+    page.get_by_label("Password").wait_for()
+
+
+def test_rename_says_that_schemas_stay(page, root):
+    root.put("/config/moved/default.yaml", "a: 1")
+    page.goto("/#/keys?folder=/config/moved/")
+    assert "/system/schemas/config/moved/" in dialog_text(page, "Rename")
+
+
 def test_folders_keep_their_acls_in_an_import_in_parts(page, root, tmp_path):
     details = {"znode": {"acl": [{"perms": 31, "scheme": "ip", "id": "127.0.0.1"}]}}
     folders = [{"folder": f"/zk/parts/{number}/", "details": details} for number in range(4)]
@@ -175,6 +198,16 @@ def test_keys_that_an_import_would_refuse_get_no_promise(page, root):
     text = dialog_text(page, "Delete all")
     assert PROMISE not in text and "/config/broken/default.yaml" in text
     check_view(page, "no-promise")
+
+
+def test_a_refused_import_says_that_nothing_was_imported(page, root, tmp_path):
+    store(root, {"/config/refused/default.yaml": "a: [", "/config/refused/prod.yaml": "a: 1"})
+    page.goto("/#/keys?folder=/config/refused/")
+    file = export(page, tmp_path)
+    root.delete("/config/refused/", prefix=True)
+    with notice(page, "Nothing was imported: /config/refused/default.yaml"):
+        import_file(page, file)
+    assert not stored(root, "/config/refused/")
 
 
 def test_withheld_secrets_are_named_and_return_for_a_writer(browser, nodes, page, root, tmp_path):

@@ -9,6 +9,10 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 KEY = "/#/keys?key=/motd"
 MISS_EVENTS = "addEventListener('storage', (event) => event.stopImmediatePropagation())"
+LOGOUT_HANGS = """() => {
+  const { fetch } = window;
+  window.fetch = (url, options) => url.endsWith("/logout") ? new Promise(() => {}) : fetch(url, options);
+}"""
 AWAKENINGS = {
     "open": "",
     "frozen": "document.dispatchEvent(new Event('resume'))",
@@ -101,7 +105,7 @@ def test_a_copy_of_the_token_ends_or_the_page_warns(root, nodes, page, answered)
     page.get_by_role("button", name="Log out").wait_for()
     token = page.evaluate("localStorage['coordinator.token']")
     if not answered:
-        page.evaluate("() => { window.fetch = () => new Promise(() => {}) }")
+        page.evaluate(LOGOUT_HANGS)
     page.get_by_role("button", name="Log out").click()
     page.get_by_label("Password").wait_for()
     assert page.get_by_text("has not confirmed the logout").is_visible() != answered
@@ -109,3 +113,19 @@ def test_a_copy_of_the_token_ends_or_the_page_warns(root, nodes, page, answered)
     if answered:
         with connect(nodes.endpoints[0], token=token) as client, pytest.raises(LoginFailed):
             client.get("/motd")
+
+
+def test_a_logout_without_the_node_warns_at_once_and_waits_for_it(root, page):
+    page.goto(KEY)
+    log_in(page, "ann")
+    page.locator(".value").get_by_text("loaded").wait_for()
+    page.route("**/*", lambda route: route.abort("connectionrefused"))
+    try:
+        page.get_by_role("button", name="Log out").click()
+        page.get_by_text("A copy of your token may still work").wait_for()
+        page.keyboard.press("n")
+        assert not page.locator("dialog").count() and "loaded" not in page.content()
+        assert not page.evaluate("localStorage['coordinator.token']")
+    finally:
+        page.unroute_all()
+    page.get_by_label("Password").wait_for()

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.dashboard.actions import FLAG, confirm, edit
-from tests.dashboard.checks import check_view, rows
+from tests.dashboard.checks import check_view, notice, rows
 from tests.dashboard.conftest import Tab
 from tests.dashboard.logins import nodes as nodes
 from tests.dashboard.logins import open_as
@@ -75,6 +75,16 @@ def test_a_click_on_save_outlasts_the_arrival_of_the_merged_values(page, root, v
     finally:
         page.unroute_all()
         page.set_viewport_size(before)
+
+
+def test_a_rollback_that_a_schema_refuses_is_not_offered(page, root):
+    key = "/config/strict/default.yaml"
+    old = root.put(key, "port: 8080\n").revision
+    root.put(key, "port: 80\n")
+    root.put(f"/system/schemas{key}", json.dumps({"properties": {"port": {"maximum": 100}}}))
+    open_as(page, "root", "config/strict?show=history")
+    with notice(page, f"Revision {old} can't be restored: {key} does not fit its schema"):
+        button(page, f"Roll back to revision {old}").click()
 
 
 def test_older_changes_come_on_request(page, root):

@@ -21,7 +21,7 @@ from coordinator.http_framework.many_keys import (
     unchanged_since,
 )
 from coordinator.http_framework.values import Revision, WriteRevision
-from coordinator.state.commands import DeleteRange, Put, Selector
+from coordinator.state.commands import DeleteRange, Put, Selector, Txn, Write
 from coordinator_common.configuration.rollbacks import (
     NothingToRestore,
     Plan,
@@ -89,7 +89,7 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
         Conditions.of(call.request).require(etag := etag_of_keys(now))
         then = await read_in_pages(node, selector, body.revision) if body.revision else []
         plan = await run(call, _plan, state_of(now), state_of(then), selector.key, body)
-        if plan.values and not body.dry_run:
+        if plan.values:
             by_key = {kv.key: kv for kv in now}
             guards = plan.guards(node.limits.import_keys_max)
             compares = [
@@ -100,9 +100,12 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
                 DeleteRange(Selector(key)) if value is None else Put(key, value)
                 for key, value in plan.values.items()
             ]
-            if (written := await run_all(call, compares, operations)) is None:
+            if body.dry_run:
+                await node.rehearse(Write(Txn((), tuple(operations))))
+            elif (written := await run_all(call, compares, operations)) is None:
                 continue
-            revision = written
+            else:
+                revision = written
         return RolledBack(
             revision=revision,
             written=[_shown(key) for key, value in plan.values.items() if value is not None],

@@ -5,6 +5,7 @@ import { applicationOf } from "../config/names.js";
 import { caution, confirmChange, outdated } from "../confirm.js";
 import { attempt, notify, showDialog, showFailure } from "../lib/dialog.js";
 import { h, render } from "../lib/dom.js";
+import { newDrafts } from "../lib/drafts.js";
 import { keyFields, keyFromText, keyToUrl, textOfKey } from "../lib/keys.js";
 import { maskedText } from "../lib/secrets.js";
 import { counted, inLine, number, showKey } from "../lib/text.js";
@@ -23,6 +24,9 @@ const MEANINGS = [
   ["/flags/", "For a deleted flag, programs use the default in their code."],
   ["/system/", "These keys hold the cluster's own data, such as webhooks and schemas."],
 ];
+
+/** Imports in parts, by the name of the file. They count as drafts, so that logging out or closing the page asks. */
+const running = newDrafts((name) => ["the rest of the import of ", inLine(name)]);
 
 const BREAK_LOCKS = {
   name: "breakLocks",
@@ -145,6 +149,14 @@ export async function copyKeys(from, { move, isFolder = false }) {
       ],
       details: [
         folder.note,
+        from.startsWith("/config/") &&
+          h(
+            "p",
+            null,
+            "Any schemas at ",
+            h("code", null, showKey(`/system/schemas${from}`)),
+            ` are not ${done}, so they won't check the new keys.`,
+          ),
         showWritten(folder.summary?.written ? folder.summary : summary),
         !move &&
           showLeftOut(
@@ -368,18 +380,27 @@ export async function importKeys(prefix) {
           });
           return (await send(url, { method: "POST", body, readOnly: dryRun })).json();
         };
-        const result = await post(file).catch(async (error) => {
+        const imported = post(file).catch(async (error) => {
           if (!isTooLarge(error)) throw error;
           const progress = new Text();
           const parts = file && !replace ? importInParts(file, post, progress) : null;
           const text = ["The file is being imported in parts. Keep this page open. ", progress];
-          if (parts) notify(text, { until: parts });
-          const sum = await parts;
+          const name = file?.name ?? "";
+          if (parts) {
+            notify(text, { until: parts });
+            running.set(name, { isChanged: true });
+          }
+          const sum = await parts?.finally(() => running.delete(name));
           if (sum) return sum;
           throw new Error(
             `Nothing was imported: ${error.message}. Only a whole export can be imported in parts, and without deleting keys. Otherwise, use coordctl import.`,
             { cause: error },
           );
+        });
+        const result = await imported.catch((error) => {
+          if ([400, 403].includes(error.status))
+            error.message = `Nothing was imported: ${error.message}`;
+          throw error;
         });
         const deleted = result.deleted ? `, ${number(result.deleted)} deleted` : "";
         const leftOut = result.left_out ? `, ${number(result.left_out)} left out` : "";

@@ -74,9 +74,24 @@ export function endIfUserLeft() {
   // Keep only the view in the URL, because the rest reveals what the user has opened or typed.
   history.replaceState(null, "", linkTo(currentRoute().view));
   // Going back or forward in the browser's history would cancel the reload, so start it again in that case.
-  window.addEventListener("hashchange", () => location.reload());
-  leaving.then(() => location.reload());
+  window.addEventListener("hashchange", reload);
+  // The shortcuts of the former view must not open its dialogs.
+  window.addEventListener("keydown", (event) => event.stopImmediatePropagation(), true);
+  leaving.then(reload);
   return true;
+}
+
+/** Reloads the page once the node responds, because the browser would otherwise show its own error page. */
+async function reload() {
+  const options = { cache: /** @type {const} */ ("no-store"), signal: AbortSignal.timeout(5000) };
+  const response = await fetch(location.pathname, options).catch(() => null);
+  if (response && response.status < 500) return location.reload();
+  render(
+    document.body,
+    "The login has ended in this browser, but the node doesn't respond. A copy of your token may still work. ",
+    "This page continues when the node responds.",
+  );
+  setTimeout(reload, 1000);
 }
 
 const catchUp = () => endIfUserLeft() || credentials.renew();

@@ -529,7 +529,12 @@ export class ConfigView extends SplitView {
         return compare();
       });
       const trial = { revision, dry_run: true };
-      const plan = await change("POST", `${path}/rollback`, trial, {}, { readOnly: true });
+      const planned = change("POST", `${path}/rollback`, trial, {}, { readOnly: true });
+      const plan = await planned.catch((error) => {
+        if (error.status === 400)
+          error.message = `Revision ${number(revision)} can't be restored: ${error.message}`;
+        throw error;
+      });
       const ended = plan.ended_rollouts.map(
         (key) => `The rollout of ${fileOf(key)} has ended since, and is not started again.`,
       );
