@@ -105,9 +105,20 @@ def test_a_large_file_with_a_fault_changes_nothing(page, root, tmp_path, end, me
     assert not stored(root, "/damaged/")
 
 
+@pytest.fixture
+def timed_page(browser, nodes, root):
+    """A page whose clock the test can advance."""
+    with visit(browser, nodes.nodes[0].client) as page:
+        page.clock.install()
+        open_as(page, "root", "keys")
+        yield page
+
+
 @pytest.mark.parametrize("lost", ["request", "reply"])
-def test_an_interrupted_import_says_how_far_it_got_and_can_be_finished(page, root, tmp_path, lost):
-    prefix = f"/interrupted/{lost}/"
+def test_an_interrupted_import_says_how_far_it_got_and_can_be_finished(
+    timed_page, root, tmp_path, lost
+):
+    page, prefix = timed_page, f"/interrupted/{lost}/"
     for number in range(4):
         root.put(f"{prefix}{number}", "x" * 900_000, ttl_s=None if number else 600)
     before, shown = stored(root, prefix), []
@@ -124,17 +135,18 @@ def test_an_interrupted_import_says_how_far_it_got_and_can_be_finished(page, roo
         return route.abort("connectionreset")
 
     page.route(re.compile("/api/v1/import"), interrupt)
-    try:
-        with notice(page, "stopped after at least 2 of 4 keys. Import the file again"):
-            import_file(page, file)
-    finally:
-        page.unroute_all()
+    import_file(page, file)
+    stopped = page.get_by_text("stopped after at least 2 of 4 keys. Import the file again")
+    stopped.wait_for()
+    page.unroute_all()
+    page.clock.fast_forward(60_000)
+    assert stopped.is_visible()
     assert "Written: 2 of 4 keys" in shown[0]
     assert len(stored(root, prefix)) == 2 + (lost == "reply")
     with notice(page, "4 keys imported"):
         import_file(page, file)
     assert stored(root, prefix) == before
-    assert root.get(f"{prefix}0").session
+    assert root.get(f"{prefix}0").session and not stopped.count()
 
 
 def test_log_out_asks_while_an_import_runs(page, root, tmp_path):

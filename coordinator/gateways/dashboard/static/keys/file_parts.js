@@ -18,6 +18,9 @@ const CSV_KEY = /^(?:"(?:[^"]|"")*"|[^,]*),[^,]*/;
  * @typedef {{written: number, deleted?: number, left_out?: number}} Result
  */
 
+/** For each file whose import has stopped midway, the function that removes the notice about that. */
+const stopped = new Map();
+
 export const isTooLarge = (error) => error.reason === "LIMIT_EXCEEDED";
 
 /** Yields the lines of a file with their ends. */
@@ -124,12 +127,13 @@ export async function importInParts(file, post, progress) {
       if (dryRun) throw error;
       // The node may have written a part whose reply was lost.
       const done = `The import has stopped after at least ${number(sum.written)} of ${counted(count, "key")}.`;
-      throw new Error(`${done} Import the file again to finish it. ${error.message}`, {
-        cause: error,
-      });
+      const message = `${done} Import the file again to finish it. ${error.message}`;
+      const until = new Promise((resolve) => stopped.set(file.name, resolve));
+      throw Object.assign(new Error(message, { cause: error }), { until });
     }
   };
   for (const dryRun of [true, false]) {
+    if (!dryRun) stopped.get(file.name)?.();
     let done = 0;
     for (const part of partsOf(pieces)) {
       progress.data = `${dryRun ? "Checked" : "Written"}: ${number(done)} of ${counted(count, "key")}.`;

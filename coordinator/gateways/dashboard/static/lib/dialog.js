@@ -182,8 +182,8 @@ export function notify(text, { failed = false, until } = {}) {
   else setTimeout(remove, failed ? 2 * NOTICE_MS : NOTICE_MS);
 }
 
-/** Tells the user about an error. */
-export const showFailure = (error) => notify(error.message, { failed: true });
+/** Tells the user about an error. If it has the promise `until`, the notice stays until that is settled. */
+export const showFailure = ({ message, until }) => notify(message, { failed: true, until });
 
 /**
  * Runs a change, and tells the user if it fails. Returns whether it succeeded.

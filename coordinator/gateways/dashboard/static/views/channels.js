@@ -155,7 +155,8 @@ export class ChannelsView extends SplitView {
       h(
         "p",
         { class: "quiet" },
-        "Counted since each node started. Messages are missed by nodes, and subscribers cut off, if they read too slowly.",
+        "Counted since each node started. Nodes that don't respond are left out. ",
+        "Messages are missed by nodes, and subscribers cut off, if they read too slowly.",
       ),
       patterns.length > 0 &&
         h(
