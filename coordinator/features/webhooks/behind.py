@@ -101,12 +101,12 @@ class WaitingRevisions:
 
 def _covering[T: (int, bytes)](ranges: Iterable[tuple[T, T | None]]) -> Callable[[T], int]:
     """Returns a function whose result has bit `n` set if the half-open range at position `n` contains its argument."""
-    flips = defaultdict[T, int](int)
+    flips: dict[T, int] = defaultdict(int)
     for at, (low, high) in enumerate(ranges):
         flips[low] ^= 1 << at
         if high is not None:
             flips[high] ^= 1 << at
-    edges = sorted(flips)
+    edges: list[T] = sorted(flips)
     masks = [0, *accumulate((flips[edge] for edge in edges), xor)]
     return lambda value: masks[bisect_right(edges, value)]
 

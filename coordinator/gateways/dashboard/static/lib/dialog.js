@@ -183,7 +183,7 @@ export function notify(text, { failed = false, until } = {}) {
 }
 
 /** Tells the user about an error. If it has the promise `until`, the notice stays until that is settled. */
-export const showFailure = ({ message, until }) => notify(message, { failed: true, until });
+export const showFailure = (error) => notify(error.message, { failed: true, until: error.until });
 
 /**
  * Runs a change, and tells the user if it fails. Returns whether it succeeded.
