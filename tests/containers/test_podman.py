@@ -163,7 +163,9 @@ def test_the_pods_of_the_manifest(podman, tmp_path):
 
 
 def test_the_compose_file_with_the_commands_of_the_manual(podman, tmp_path):
-    up, status, passwd, copy, renew = re.findall(r"^\| `docker compose (.+?)`", PAGE.read_text(), re.M)
+    up, status, passwd, copy, renew = re.findall(
+        r"^\| `docker compose (.+?)`", PAGE.read_text(), re.M
+    )
     containers = {name: f"coordinator-{name}-1" for name in ("n1", "n2", "n3")}
 
     def compose(arguments):

@@ -268,6 +268,28 @@ def test_a_key_that_is_also_a_folder_offers_a_choice(page, root, action, end):
         assert stored(root, top) == {(top + k).encode(): v.encode() for k, v in expected.items()}
 
 
+def test_the_tree_has_a_key_that_is_written_while_its_folder_loads(page, root):
+    store(root, {"/loading/old": ""})
+    page.reload()
+    held = []
+    page.route(
+        re.compile(r"/children\?path=(/|%2F)loading"),
+        lambda route: held.append((route, route.fetch())),
+    )
+    page.get_by_role("treeitem", name="loading/").locator(".name").click()
+    while not held:
+        page.evaluate("() => new Promise(requestAnimationFrame)")
+    store(root, {"/loading/fresh": ""})
+    store(root, {"/loading-marker": ""})
+    page.get_by_role("treeitem", name="loading-marker").wait_for()
+    while held:
+        route, response = held.pop()
+        route.fulfill(response=response)
+    page.get_by_role("treeitem", name="old").wait_for()
+    page.unroute_all(behavior="ignoreErrors")
+    page.get_by_role("treeitem", name="fresh").wait_for()
+
+
 def test_a_key_that_is_also_a_folder_leads_to_the_folder(page, root):
     store(root, {"/also": "", "/also/below": ""})
     page.reload()

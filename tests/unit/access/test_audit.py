@@ -24,6 +24,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import SYSTEM, Access, ApiToken, Permission
+from coordinator.state.sign_on.config import Config
 from coordinator_client.pb import (
     auth_pb2,
     cluster_pb2,
@@ -237,7 +238,8 @@ async def test_administrative_calls(gated: Gated) -> None:
 @pytest.mark.parametrize("change", AccountChange.__args__)
 def test_secrets_are_left_out(change: Any) -> None:
     """Each change of accounts has a description, in which no password, hash or secret occurs."""
-    values = {"password_hash": "SECRET", "secret": b"SECRET"}
+    values = {"password_hash": "SECRET", "secret": b"SECRET", "client_secret": "SECRET"}
+    values["config"] = Config()
     fields = {name: values.get(name, "x") for name in change.__struct_fields__}
     if "permission" in fields:
         fields["permission"] = Permission(b"x", None, Access.READ)

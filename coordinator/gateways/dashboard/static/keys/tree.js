@@ -48,6 +48,9 @@ export class Item {
 const byPlace = (a, b) => (a.place < b.place ? -1 : 1);
 
 export class Tree {
+  /** For each page that is being read, the changes since its request, which the reply may lack. */
+  #recordings = new Set();
+
   /** @param {() => void} changed */
   constructor(changed) {
     this.changed = changed;
@@ -91,6 +94,8 @@ export class Tree {
   }
 
   async #load(folder) {
+    const meanwhile = [];
+    this.#recordings.add(meanwhile);
     try {
       const page = await read("/children", {
         path: keyToUrl(folder.prefix),
@@ -108,6 +113,8 @@ export class Tree {
     } catch (error) {
       folder.failure = /** @type {Error} */ (error).message;
     }
+    this.#recordings.delete(meanwhile);
+    if (meanwhile.length) this.apply(meanwhile.flat());
   }
 
   #childOf(folder, name) {
@@ -184,6 +191,7 @@ export class Tree {
    * @param {{type: "put" | "delete", key: string}[]} changes
    */
   apply(changes) {
+    for (const recording of this.#recordings) recording.push(changes);
     const touched = new Set();
     for (const { type, key } of changes) {
       if (type === "put") this.#put(key, touched);
