@@ -6,6 +6,7 @@ from coordinator_client import Tls, aio
 from tests.cluster.registrants import SETTLE_S
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import MACHINE, event
+from tests.ordinary_day.judge import NEW_PASSWORD
 from tests.ordinary_day.production import coordinator
 
 
@@ -33,8 +34,10 @@ async def a_name_passes_to_a_new_user(day: Day, random: Random) -> None:
         production.endpoints, tls=own, user=name, password="secret", timeout_s=SETTLE_S
     ) as client:
         await root.grant_role(name, "root")
-        await client.change_password(name, "another")
-        day.judge.require((await client.auth_status()).user == name, "a new password logged out")
+        with day.judge.during(NEW_PASSWORD):
+            await client.change_password(name, "another")
+            user = (await client.auth_status()).user
+        day.judge.require(user == name, "a new password logged out")
     await root.delete_user(name)
     for file in admin.glob(f"user-{name}.*"):
         file.unlink()

@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import tomllib
@@ -207,11 +208,15 @@ class Production(AsyncExitStack):
         files = ["--cacert", tls.ca_file, "--cert", tls.cert_file, "--key", tls.key_file]
         return ["--endpoints", ",".join(self.endpoints), "--timeout", str(SETTLE_S), *files]
 
-    async def coordctl(self, *words: str) -> str:
-        """Runs a command as the administrator, and returns its output."""
+    async def printed(self, *words: str) -> str:
+        """Returns the output of `coordctl`. It takes a process, because all threads share one standard output."""
+        command = [sys.executable, "-m", "coordctl", *words, *self.options("root")]
+        return await asyncio.to_thread(subprocess.check_output, command, text=True)
+
+    async def coordctl(self, *words: str) -> None:
+        """Runs a command as the administrator."""
         done = await asyncio.to_thread(CliRunner().invoke, root, [*words, *self.options("root")])
         assert done.exit_code == 0, done.output
-        return done.stdout
 
     def _install(self, node: Process) -> None:
         own = self.setup / node.name

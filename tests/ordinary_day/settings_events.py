@@ -112,8 +112,8 @@ async def a_hotfix_reaches_the_repository(day: Day, random: Random) -> None:
     day.judge.require(text == "timeout: 30\npool: 2\n", "the pushes stored other settings", text)
     # Masks leave ordinary settings readable, and scripts still get secrets.
     await coordctl("config", "set", "booth", "-p", "vault", "token.ttl=77", "db.password=hunter2")
-    table = await coordctl("config", "show", "booth", "-p", "vault")
-    data = await coordctl("config", "show", "booth", "-p", "vault", "-o", "json")
+    table = await day.production.printed("config", "show", "booth", "-p", "vault")
+    data = await day.production.printed("config", "show", "booth", "-p", "vault", "-o", "json")
     day.judge.require(" 77 " in table and "hunter2" in data, "a mask hides too much", table)
     # A pull brings a stale file up to date, even beside a hotfix.
     (stale := folder / "booth.yml").write_text("name: c\n")
