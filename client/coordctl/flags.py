@@ -63,7 +63,7 @@ from coordinator_common.flags.switch import (
     who_gets,
 )
 from coordinator_common.flags.table import FlagTable
-from coordinator_common.masking import MASK
+from coordinator_common.masking import has_mask
 from coordinator_common.printing import json_text
 
 PART_FLAGS = 50
@@ -276,7 +276,7 @@ def put(name: str, definition: str | None) -> None:
                 document = read_json(decode(content))
             except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
-            if MASK in decode(content):
+            if has_mask("", decode(content)):
                 raise InvalidArgument(
                     "the definition has a mask in place of a secret: get it with `coordctl flag show --show-secrets`"
                 )

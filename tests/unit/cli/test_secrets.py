@@ -63,3 +63,9 @@ def test_a_value_beside_the_name_of_a_secret_is_masked(live):
     said = live.run("config", "show", "shop").stdout
     said += live.run("config", "set", "shop", "env[0].value=hunter3").stdout
     assert "hunter" not in said and "blue" in said
+
+
+def test_a_flag_may_have_bullets_that_are_no_mask(live):
+    definition = '{"variants": {"on": "Card •••••••• 4242"}, "defaultVariant": "on"}'
+    live.run("flag", "put", "card", definition)
+    assert "4242" in live.run("flag", "show", "card").stdout
