@@ -265,12 +265,11 @@ def _text(value: Any) -> str:
 def _masked(change: Change, value: Any) -> str | None:
     """Returns what is printed in place of a value that has secrets; None if it has none."""
     text = value if isinstance(value, str) else _text(value)
-    # What replaces a sealed value, or is replaced by one, is a secret under any name.
+    # If the property was or becomes sealed, its clear value is a secret, whatever the property's name.
     if not is_sealed(value) and any(map(is_sealed, (*change.old, *change.inherited, *change.new))):
         masked = secrets.either(text, MASK)
-    elif change.name.endswith(
-        "].value"
-    ):  # Its name is in another field, and may be that of a secret.
+    elif change.name.endswith("].value"):
+        # In a list of names and values, the name is in another field, and may be that of a secret.
         masked = secrets.shown("secret", text)
     else:
         masked = secrets.shown(change.name, text)

@@ -54,7 +54,7 @@ Later requests fetch more keys, up to PAGE_KEYS_MAX, as long as the values of a 
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
 MASKED_BYTES_MAX = 4096
-"""How much of a value is masked for a cell, which shows only its beginning."""
+"""A table shows only the beginning of a value, so only this many bytes are searched for secrets."""
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
 
 _revision = click.option(

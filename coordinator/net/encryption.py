@@ -137,7 +137,7 @@ class Encryption:
             report_refused_handshake(split_port(peer)[0], reason)
             return reason
         for own in parse_pem(pem)[:1] if new else ():
-            # That server does not report when a connection ends, so it counts as a short one.
+            # grpcio's server does not report when a connection ends, so record it as closed at once.
             if own.name:
                 self.in_use.opened(own.name, own.begins_s, own.expires_s)()
         self._admitted[connection] = None
