@@ -455,7 +455,7 @@ MUTATIONS = [
     of_services(
         "refused-clients-leave-tokens-to-others",
         "gateways/dns/rate_limit",
-        "1 + int(reserved)",
+        "1 - int(credit)",
         "1",
         "rate_limit",
     ),

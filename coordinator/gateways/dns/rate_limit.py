@@ -4,9 +4,9 @@ The source address of a datagram is easy to forge. So a server whose answers are
 used to flood others (an amplification attack). A client above the rate gets a small answer, which tells it to ask
 again over TCP.
 
-The clients of a network share its rate, and those that exceed it should bear the cost. So the more often an address or
-one of its questions was refused lately, the more tokens it must leave to the others. That never admits more answers,
-and has no effect on a network that stays below the rate.
+The clients of a network share its rate, and those that exceed it should bear the cost. So a client may overdraw
+an empty bucket, by the less the more often its address or its question has asked lately. The debt is repaid before the
+bucket fills again, so the rate stays the same.
 """
 
 import math
@@ -18,10 +18,10 @@ from coordinator.limit_log import report_truncated
 
 NETWORKS_MAX = 10_000
 """The maximum number of networks whose rate is tracked. Above it, the least recently seen network is evicted."""
-REFUSED_MAX = 10_000
-"""The maximum number of addresses and questions whose refusals are counted. The least recently refused is evicted."""
+ASKERS_MAX = 10_000
+"""The maximum number of addresses and questions whose queries are counted. The least recently seen is evicted."""
 FADE_S = 2.0
-"""The time constant with which the counts of refusals decay."""
+"""The time constant with which the counts of queries decay."""
 SMALL_SIZE_BYTES_MAX = 512
 """Answers up to this size are not limited."""
 TOKEN_SIZE_BYTES = 4_096
@@ -37,7 +37,7 @@ class ResponseRateLimit:
     def __init__(self, per_s: int) -> None:
         self._per_s = per_s
         self._buckets: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
-        self._refusals: OrderedDict[Hashable, tuple[float, float]] = OrderedDict()
+        self._queries: OrderedDict[Hashable, tuple[float, float]] = OrderedDict()
         self.refused = 0
         """The total number of answers that were not admitted."""
 
@@ -52,10 +52,10 @@ class ResponseRateLimit:
         network = packed[: _NETWORK_SIZES.get(len(packed), len(packed))]
         left, since = self._buckets.pop(network, (float(self._per_s), now_s))
         left = min(float(self._per_s), left + (now_s - since) * self._per_s)
-        counts = {key: self._count(key, now_s) for key in (packed, (packed, hash(question)))}
-        # Each of the two counts reserves less than a third of the bucket, so a full bucket admits everybody.
-        reserved = sum(self._per_s / 3 * n / (n + self._per_s) for n in counts.values())
-        admitted = left >= 1 + int(reserved)
+        counts = [self._count(key, now_s) for key in (packed, (packed, hash(question)))]
+        # Each of the two counts allows a debt of less than a third of the bucket.
+        credit = sum(self._per_s / 3 * self._per_s / (n + self._per_s) for n in counts)
+        admitted = left >= 1 - int(credit)
         self._buckets[network] = (
             left - math.ceil(size / TOKEN_SIZE_BYTES) if admitted else left,
             now_s,
@@ -65,13 +65,13 @@ class ResponseRateLimit:
         if not admitted:
             self.refused += 1
             report_truncated(str(ip_address(packed)) if packed else "", self._per_s)
-            for key, count in counts.items():
-                self._refusals[key] = count + 1, now_s
-                self._refusals.move_to_end(key)
-                if len(self._refusals) > REFUSED_MAX:
-                    self._refusals.popitem(last=False)
         return admitted
 
     def _count(self, key: Hashable, now_s: float) -> float:
-        count, since = self._refusals.get(key, (0.0, now_s))
-        return count * math.exp(min(since - now_s, 0) / FADE_S)
+        """Counts one more query of an address or a question, and returns how many it has sent lately."""
+        count, since = self._queries.pop(key, (0.0, now_s))
+        count = 1 + count * math.exp(min(since - now_s, 0) / FADE_S)
+        self._queries[key] = count, now_s
+        if len(self._queries) > ASKERS_MAX:
+            self._queries.popitem(last=False)
+        return count

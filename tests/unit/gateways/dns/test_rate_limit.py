@@ -17,9 +17,9 @@ def admitted(rates: ResponseRateLimit, address: str, now_s: float, tries: int = 
 
 def test_a_bucket_is_emptied_and_refills() -> None:
     rates = ResponseRateLimit(10)
-    assert admitted(rates, "10.0.0.1", 0.0) == 10
-    assert admitted(rates, "10.0.0.2", 0.5) == 5
-    assert admitted(rates, "10.0.0.1", 100.0) == 10, "a bucket holds no more than one second"
+    assert admitted(rates, "10.0.0.1", 0.0) == 12, "the bucket and a debt of two"
+    assert admitted(rates, "10.0.0.1", 1.0) == 10, "the debt is repaid first"
+    assert admitted(rates, "10.0.0.1", 100.0) == 12, "a bucket holds no more than one second"
 
 
 def test_the_bytes_per_second_are_limited() -> None:
@@ -29,13 +29,18 @@ def test_the_bytes_per_second_are_limited() -> None:
 
 
 def test_networks_have_separate_buckets() -> None:
-    rates = ResponseRateLimit(10)
-    assert admitted(rates, "10.0.0.1", 0.0) == 10
+    rates = ResponseRateLimit(1)
+    assert admitted(rates, "10.0.0.1", 0.0) == 1
     assert admitted(rates, "10.0.0.200", 0.0) == 0
-    assert admitted(rates, "10.0.1.1", 0.0) == 10
-    assert admitted(rates, "2001:db8:0:1::1", 0.0) == 10
+    assert admitted(rates, "10.0.1.1", 0.0) == 1
+    assert admitted(rates, "2001:db8:0:1::1", 0.0) == 1
     assert admitted(rates, "2001:db8:0:ff::2", 0.0) == 0
-    assert admitted(rates, "2001:db8:0:100::2", 0.0) == 10
+    assert admitted(rates, "2001:db8:0:100::2", 0.0) == 1
+
+
+def test_ever_new_addresses_and_questions_overdraw_a_bucket_by_two_thirds_at_most() -> None:
+    rates = ResponseRateLimit(100)
+    assert sum(rates.admit(bytes([10, 0, 0, n]), 0.0, question=n) for n in range(256)) == 166
 
 
 def test_the_number_of_buckets_is_bounded() -> None:
@@ -45,12 +50,12 @@ def test_the_number_of_buckets_is_bounded() -> None:
     assert len(rates._buckets) == module.NETWORKS_MAX
 
 
-def test_the_number_of_counted_refusals_is_bounded(monkeypatch) -> None:
-    monkeypatch.setattr(module, "REFUSED_MAX", 20)
+def test_the_number_of_counted_askers_is_bounded(monkeypatch) -> None:
+    monkeypatch.setattr(module, "ASKERS_MAX", 20)
     rates = ResponseRateLimit(1)
     for number in range(100):
         rates.admit(bytes([10, 0, 0, number]), 0.0, question=number)
-    assert len(rates._refusals) == 20
+    assert len(rates._queries) == 20
 
 
 JOBS = {
@@ -67,17 +72,16 @@ JOBS = {
 @pytest.mark.parametrize("job", JOBS)
 def test_a_batch_job_takes_nothing_from_a_proxy_and_the_network_keeps_its_rate(job, per_s) -> None:
     rng, rates, sent = random.Random(1), ResponseRateLimit(100), 0
-    # A job that spreads its queries is refused less often for each, and so leaves fewer tokens.
+    # A job that spreads its queries asks less often for each, and so leaves fewer tokens.
     burst = 1 if "ten" in job or "thirty" in job else 10
     for second in range(1, 9):
         for n, offset_s in enumerate(sorted(rng.random() for _ in range(per_s))):
             host, question = JOBS[job](second * per_s + n)
             sent += rates.admit(bytes([10, 0, 0, host]), second - 1 + offset_s, question=question)
         polls = [rates.admit(bytes([10, 0, 0, 1]), second, question=n) for n in range(burst)]
-        # Until the limit has refused some of the job's queries, it can't tell the job from the proxy.
-        assert all(polls) or second <= 100 / (per_s - 100) + 1
+        assert all(polls)
         sent += sum(polls)
-        assert 100 * second <= sent <= 100 * (second + 1)
+        assert 100 * second <= sent <= 100 * (second + 1) + 66
 
 
 @pytest.mark.parametrize("per_s", [1, 2, 100])
@@ -88,8 +92,19 @@ def test_the_limit_is_quiet_up_to_its_rate_shows_a_flood_and_ends(monkeypatch, p
         for second in range(5):
             assert admitted(rates, "10.0.0.1", second, per_s) == per_s
         assert not logs and not rates.refused
-        admitted(rates, "10.0.0.1", 5, per_s + 500)
-    assert rates.refused == 500 and [each["client"] for each in logs] == ["10.0.0.1"]
+        sent = admitted(rates, "10.0.0.1", 5, per_s + 500)
+    assert per_s <= sent <= per_s * 1.2 and rates.refused == per_s + 500 - sent
+    assert [each["client"] for each in logs] == ["10.0.0.1"]
     burst = max(1, per_s * 9 // 10)
     after = [admitted(rates, "10.0.0.1", second, burst) for second in range(6, 26)]
     assert after[0] >= per_s / 3 and after[-1] == burst
+
+
+@pytest.mark.parametrize("size", [100, 101, 150, 5000])
+@pytest.mark.parametrize("job", ["the same address", "the same question"])
+def test_a_proxy_is_answered_at_the_very_start_of_a_flood(job, size) -> None:
+    rates = ResponseRateLimit(100)
+    for n in range(size):
+        host, question = JOBS[job](n)
+        rates.admit(bytes([10, 0, 0, host]), 0.0, question=question)
+    assert all(rates.admit(bytes([10, 0, 0, 1]), 0.0, question=0) for _ in range(3))
