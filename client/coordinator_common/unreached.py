@@ -42,10 +42,9 @@ class Reason(NamedTuple):
 
 
 _CHECK_PORT = "check that this is the client port of a Coordinator node"
-CLOSED_AT_ONCE = Reason(
-    f"it closed the connection at once, without a reason; {_CHECK_PORT}, and the TLS settings",
-    Obstacle.CUT_OFF,
-)
+IF_CUT_OFF = f"{_CHECK_PORT}, and the TLS settings"
+"""The advice for a caller that gives up. A single attempt is also cut off by a node that stops."""
+CLOSED_AT_ONCE = Reason("it closed the connection at once, without a reason", Obstacle.CUT_OFF)
 NO_TLS = Reason("it does not speak TLS", Obstacle.CUT_OFF)
 NOT_HTTP2 = Reason(f"its answer is not HTTP/2; {_CHECK_PORT}", Obstacle.OTHER_PROTOCOL)
 OTHER_NAMES = Reason(
@@ -111,4 +110,5 @@ def explain(message: str) -> str:
 
     The callers are nodes and tools, which have their own settings in place of `ca_file`.
     """
-    return read_grpcio(message)[0].removesuffix(_CHECK_AUTHORITY)
+    text = read_grpcio(message)[0].removesuffix(_CHECK_AUTHORITY)
+    return f"{text}; {IF_CUT_OFF}" if text.endswith(CLOSED_AT_ONCE.text) else text

@@ -17,7 +17,7 @@ from coordinator_client._transport.ttl_errors import in_seconds
 from coordinator_common.pickling import PicklableError
 from coordinator_common.refusals import BUSY_REASONS, LOCKS_WAIT, Kind, kind_of
 from coordinator_common.statuses import Status
-from coordinator_common.unreached import Obstacle
+from coordinator_common.unreached import IF_CUT_OFF, Obstacle
 
 DOMAIN = "coordinator"
 DETAILS_KEY = "grpc-status-details-bin"
@@ -225,6 +225,8 @@ def with_next_step(failure: Failure, endpoints: Sequence[str], timeout_s: float)
         advice = "`coordctl doctor` looks for the cause"
     elif failure.obstacle is Obstacle.UNREACHABLE:
         advice = f"start the cluster, or correct the endpoints ({', '.join(endpoints)})"
+    elif failure.obstacle is Obstacle.CUT_OFF:
+        advice = IF_CUT_OFF
     else:
         return failure
     failure = with_subject(failure, endpoints, timeout_s)

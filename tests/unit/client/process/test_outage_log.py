@@ -1,5 +1,6 @@
 """The library logs each decision to stop using a node or an instance once, with its cause, and logs its end."""
 
+import asyncio
 import contextlib
 import logging
 import re
@@ -298,3 +299,15 @@ def test_grpc_logs_an_instance_once_although_its_connection_is_replaced(lines):
         f"WARNING {name} gets no calls: gRPC can't connect to 127.0.0.1:1",
         f"INFO {name} is connected again",
     ]
+
+
+async def test_a_connection_that_a_stopping_node_closes_causes_no_advice(stage, lines):
+    """A node that stops closes the connections whose handshakes are not complete."""
+    async with await asyncio.start_server(lambda _, to: to.close(), "127.0.0.1") as stopping:
+        address = f"127.0.0.1:{stopping.sockets[0].getsockname()[1]}"
+        async with aio.connect([address, *stage.endpoints], shuffle=False) as client:
+            await client.get("/a")
+    assert lines()[0] == (
+        f"WARNING the client has lost the node {address}: can't connect to {address}: "
+        "it closed the connection at once, without a reason"
+    )
