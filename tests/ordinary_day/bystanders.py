@@ -292,7 +292,9 @@ async def slow_webhook_receiver(day: Day) -> None:
         put = await day.clients["shop"].put("/shop/routes/main", str(next(numbers)))
         waiting[put.revision] = 0
         # The time covers the pause after a failure or a takeover, a request under way, and the change's own request.
-        bound = 5 * (RECEIVER_S + day.webhook_delay_s), RECEIVER_DOWN, RESTART, NEW_LEADER
+        # Only these two requests wait for a lookup.
+        bound_s = 5 * RECEIVER_S + 2 * day.webhook_lookup_s + day.webhook_detour_s
+        bound = bound_s, RECEIVER_DOWN, RESTART, NEW_LEADER
         day.meanwhile(
             day.judge.expect("the webhook delivers", lambda: put.revision in received, *bound)
         )

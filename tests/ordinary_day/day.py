@@ -52,8 +52,10 @@ class Day(AsyncExitStack):
         """When each application's settings were changed."""
         self.webhook_statuses: list[int] = []
         """The errors with which the webhook's receiver answers its next requests."""
-        self.webhook_delay_s = 0.0
-        """How long a fault of the network may hold up a request of the webhook before it reaches the receiver."""
+        self.webhook_lookup_s = 0.0
+        """How long each request of the webhook waits for the receiver's address."""
+        self.webhook_detour_s = 0.0
+        """How long a node tries to reach the webhook's receiver, once, before another member sends its requests."""
         self.restartable = production.nodes
         """The nodes without which the others are still a majority."""
         self._open = True

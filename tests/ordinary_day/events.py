@@ -217,7 +217,7 @@ async def changed_settings(day: Day, random: Random) -> None:
 async def deployment_of_the_webhook_receiver(day: Day, random: Random) -> None:
     with day.judge.during(judge.RECEIVER_DOWN):
         day.webhook_statuses += [504] * 3
-        bound = 15 + 3 * day.webhook_delay_s, RESTART
+        bound = 15 + 3 * day.webhook_lookup_s + day.webhook_detour_s, RESTART
         await day.judge.expect("the webhook retries", lambda: not day.webhook_statuses, *bound)
 
 

@@ -38,7 +38,7 @@ async def dead_name_server(day: Day) -> None:
     servers = day.enter_context(NameServers())
     servers.addresses[NAME], servers.silent = [HOST], {1}
     subprocess.run(["mount", "--bind", "/dev/null", "/etc/hosts"], check=True)
-    day.webhook_delay_s = LOOKUP_S
+    day.webhook_lookup_s = LOOKUP_S
     day.callback(was_felt)
 
 
@@ -79,5 +79,5 @@ async def broken_link(day: Day) -> None:
     Path("/proc/sys/net/ipv4/conf/default/route_localnet").write_text("1")
     day.enter_context(day.judge.during(BROKEN_LINK))
     subprocess.run(["ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
-    day.webhook_delay_s = WEBHOOK_REQUEST_S
+    day.webhook_detour_s = WEBHOOK_REQUEST_S
     day.callback(was_felt)
