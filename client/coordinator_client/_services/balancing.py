@@ -7,9 +7,10 @@ the program makes the calls itself.
 from __future__ import annotations
 
 import hashlib
+import heapq
 import inspect
 import logging
-import operator
+import math
 import random
 import threading
 import time
@@ -57,6 +58,8 @@ RING_WEIGHT_MAX = 16
 """The largest weight on the ring. If an instance has a greater weight, all weights are scaled down in proportion."""
 RING_SKIPS_PER_POINT = 32
 """Skipping this many unused points of the ring takes about as long as computing one point."""
+CYCLES_MAX = 1_000
+"""After this many cycles, `Weighted` sets its time back to 0, so that rounding errors stay small."""
 
 Load = Callable[[Instance], int]
 """Returns the number of calls of this program that are under way on an instance."""
@@ -106,39 +109,65 @@ class Weighted:
     """
 
     def __init__(self) -> None:
-        self._left: dict[str, float] = {}
-        """The fraction of its interval that each instance still waits. The interval is the inverse of the weight."""
+        self.restart_in_child()
         forks.register(self)
 
     def restart_in_child(self) -> None:
         """Lets a forked child begin at a point of its own; see `forks`."""
-        self._left = {}
+        self._among: Sequence[Instance] = ()
+        self._due: list[tuple[float, int, int, Instance]] = []
+        """A heap of each instance with its deadline, place and weight. Its interval is the inverse of the weight."""
+        self._now = 0.0
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
-        among = [each for each in among if _weight(each)] or among
-        weights = [_weight(each) or 1 for each in among]
-        known = self._left or {random.choices(among, weights)[0].id: 0.0}
-        left = [known[each.id] if each.id in known else random.random() for each in among]
-        waits = list(map(operator.truediv, left, weights, strict=True))
-        wait = min(waits)
-        chosen = among[waits.index(wait)]
-        self._left = {
-            each.id: fraction - wait * weight
-            for each, fraction, weight in zip(among, left, weights, strict=True)
-        }
-        self._left[chosen.id] = 1.0
+        if not _is_same(among, self._among) or self._now > CYCLES_MAX:
+            self._build(among)
+        self._now, place, weight, chosen = self._due[0]
+        heapq.heapreplace(self._due, (self._now + 1 / weight, place, weight, chosen))
         return chosen
+
+    def _build(self, among: Sequence[Instance]) -> None:
+        """Starts the time at 0. Each known instance keeps the fraction of its interval that it still waits."""
+        placed = [each for each in among if _weight(each)] or among
+        weights = [_weight(each) or 1 for each in placed]
+        left = {each.id: (due - self._now) * weight for due, _, weight, each in self._due}
+        left = left or {random.choices(placed, weights)[0].id: 0.0}
+        due = [
+            (left.get(each.id, random.random()) / weight, place, weight, each)
+            for place, (each, weight) in enumerate(zip(placed, weights, strict=True))
+        ]
+        heapq.heapify(due)
+        self._among, self._due, self._now = among, due, 0.0
 
 
 class LeastOutstanding:
     """Chooses the instance with the fewest calls in flight from this program, relative to its weight."""
 
+    _among: Sequence[Instance] = ()
+    _groups: Sequence[tuple[int, list[int]]] = ()
+    """Each weight with the places of its instances in `_among`, the highest weight first."""
+
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
-        start = random.randrange(len(among))
-        turned = (*among[start:], *among[:start])
-        return min(turned, key=lambda instance: _pressure(instance, load))
+        if not _is_same(among, self._among):
+            groups: dict[int, list[int]] = {}
+            for place, instance in enumerate(among):
+                groups.setdefault(_weight(instance), []).append(place)
+            self._among, self._groups = among, sorted(groups.items(), reverse=True)
+        # Among equals, the first from a random place on wins. So the search of a group ends at an idle instance.
+        size = len(among)
+        start, best = random.randrange(size), (math.inf, 0)
+        for weight, places in self._groups:
+            if not weight or 1 / weight > best[0]:
+                break
+            first = bisect_left(places, start)
+            for at in range(first - len(places), first):
+                calls = load(among[places[at]])
+                best = min(best, ((calls + 1) / weight, (places[at] - start) % size))
+                if not calls:
+                    break
+        return among[(start + best[1]) % size]
 
 
 class PowerOfTwo:
@@ -698,6 +727,11 @@ def _names_on_ring(instances: Sequence[Instance]) -> list[str]:
 
 def _named_ports(instance: Instance) -> str:
     return "".join(f" {name}={port}" for name, port in sorted(instance.ports.items()))
+
+
+def _is_same(among: Sequence[Instance], known: Sequence[Instance]) -> bool:
+    """Returns whether the instances are certainly unchanged. A program's own policy may pass a list that it edits."""
+    return among is known and isinstance(among, tuple)
 
 
 def _weight(instance: Instance) -> int:

@@ -533,3 +533,37 @@ def test_a_forked_process_does_not_count_calls_of_its_parent() -> None:
     assert in_child(lambda: [balancer.pick() and 0, *loads]) == [0, 0, 0]
     balancer.pick()
     assert loads == [0, 1]
+
+
+def test_least_outstanding_chooses_what_a_scan_of_all_instances_would(monkeypatch) -> None:
+    chance, policy = random.Random(1), LeastOutstanding()
+    for _ in range(300):
+        size = chance.randint(1, 9)
+        among = tuple(make(n, weight=chance.choice((0, 1, 2, 4))) for n in range(size))
+        for start in range(size):
+            calls = {each.id: chance.choice((0, 0, 1, 3)) for each in among}
+            monkeypatch.setattr(balancing.random, "randrange", lambda _, start=start: start)
+
+            def load(instance, calls=calls):
+                return calls[instance.id]
+
+            turned = among[start:] + among[:start]
+            wanted = min(turned, key=lambda each: balancing._pressure(each, load))
+            assert policy.choose(among, load, b"") is wanted
+
+
+@pytest.mark.parametrize("policy", [Weighted, LeastOutstanding])
+def test_a_pick_does_not_look_at_all_instances(policy, monkeypatch) -> None:
+    among, policy, asked = tuple(make(n, weight=1 + n % 3) for n in range(100)), policy(), []
+    policy.choose(among, lambda _: 0, b"")
+    monkeypatch.setattr(balancing, "_weight", asked.append)
+    policy.choose(among, lambda each: asked.append(each) or 0, b"")
+    assert len(asked) <= 1
+
+
+@pytest.mark.parametrize("policy", [Weighted, LeastOutstanding])
+def test_a_policy_notices_that_its_list_was_edited(policy) -> None:
+    among, policy = [make(1), make(2)], policy()
+    policy.choose(among, lambda _: 0, b"")
+    among[:] = [make(3)]
+    assert policy.choose(among, lambda _: 0, b"") is among[0]
