@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from coordinator_client._async.recipes import barrier as barriers
     from coordinator_client._async.recipes import channels as subscriptions
     from coordinator_client._async.recipes import counter as counters
-    from coordinator_client._async.recipes import queues, topic_sessions, topics
+    from coordinator_client._async.recipes import line, queues, topic_sessions, topics
     from coordinator_client._async.services import discovery, registration
     from coordinator_client._async.services import proxies as stored_proxies
     from coordinator_client._async.settings import flags as feature_flags
@@ -75,11 +75,12 @@ else:
     service_table = lazy.Module("._services.service_table")
     stored_proxies = lazy.Module("._async.services.proxies")
     subscriptions = lazy.Module("._async.recipes.channels")
+    line = lazy.Module("._async.recipes.line")
     topic_sessions = lazy.Module("._async.recipes.topic_sessions")
     topics = lazy.Module("._async.recipes.topics")
 
 TOPICS_MAX = 1_000
-"""The number of recently used topics with `keep_s` whose sessions a client remembers."""
+"""The number of recently used topics with `keep_s` whose sessions a client remembers, and of lines (`Line`)."""
 
 
 class Client(
@@ -162,6 +163,7 @@ class Client(
         self._topic_sessions = functools.lru_cache(TOPICS_MAX)(
             lambda name, keep_s: topic_sessions.TopicSessions(connection, writes, name, keep_s)
         )
+        self._line_at = functools.lru_cache(TOPICS_MAX)(lambda key: line.Line())
         self._generation = forks.generation()
         self._generated = weakref.WeakValueDictionary[str, "registration.Registration"]()
         """The registrations whose ids this client has generated, by id.
@@ -720,15 +722,15 @@ class Client(
 
     def counter(self, name: str) -> counters.Counter:
         """Returns a counter, a number that many programs can add to."""
-        return counters.Counter(self, name, self._connection.timeout_s)
+        return counters.Counter(self, name, self._connection.timeout_s, self._line_at)
 
     def queue(self, name: str) -> queues.Queue:
         """Returns a queue: first in, first out."""
-        return queues.Queue(self, name)
+        return queues.Queue(self, name, self._line_at)
 
     def priority_queue(self, name: str) -> queues.PriorityQueue:
         """Returns a queue in which the item with the lowest priority number comes first."""
-        return queues.PriorityQueue(self, name)
+        return queues.PriorityQueue(self, name, self._line_at)
 
     def cache(
         self,

@@ -69,16 +69,19 @@ class Layout:
         claimed = {self.id_of(key) for key in claims}
         return [id for id in map(self.id_of, items) if id not in claimed]
 
-    def brings_items(self, batch: EventBatch) -> bool:
-        """Returns whether a batch of watch events may have made an item available, by adding or by releasing it."""
+    def follow(self, arrived: set[str], batch: EventBatch) -> bool:
+        """Notes in `arrived` the items that watch events have made available, and forgets those taken or claimed.
+
+        Returns whether any are left.
+        """
         items, claims = self.items.encode(), self.claims.encode()
-        gone = {self.id_of(e.key) for e in batch.events if not e.is_put and e.key.startswith(items)}
-        return any(
-            e.key.startswith(items)
-            if e.is_put
-            else e.key.startswith(claims) and self.id_of(e.key) not in gone
-            for e in batch.events
-        )
+        for event in batch.events:
+            if event.key.startswith(items if event.is_put else claims):
+                arrived.add(self.id_of(event.key))
+        for event in batch.events:
+            if event.key.startswith(claims if event.is_put else items):
+                arrived.discard(self.id_of(event.key))
+        return bool(arrived)
 
 
 def item(id: str, value: bytes, *, with_priority: bool) -> QueueItem:

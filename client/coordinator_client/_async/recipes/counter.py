@@ -2,9 +2,12 @@
 
 import random
 import re
+from collections.abc import Callable
 
 from coordinator_client import errors
+from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.keys import KeySpace
+from coordinator_client._async.recipes.line import Line
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Get, Put
 from coordinator_client._model.values import KeyValue
@@ -22,12 +25,14 @@ class Counter(io.LoopBound):
     The key /counters/<name> contains the number as decimal text, between -2**63 and 2**63 - 1.
     """
 
-    def __init__(self, keys: KeySpace, name: str, timeout_s: float) -> None:
+    def __init__(
+        self, keys: KeySpace, name: str, timeout_s: float, line_at: Callable[[str], Line]
+    ) -> None:
         self._keys = keys
         self._name = validation.name(name, "counter")
         self._timeout_s = timeout_s
-        self._seen: tuple[int, int] = (0, 0)
-        """The last known revision and value. If they are outdated, the next write fails and reads the new ones."""
+        self._line = line_at(self.key)
+        """Its `seen` is the last known revision and value. If they are outdated, a write fails and reads new ones."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -58,9 +63,14 @@ class Counter(io.LoopBound):
         check_step(n)
         timeout_s = self._timeout_s if timeout_s is None else validation.timeout(timeout_s)
         deadline_s = io.now_s() + timeout_s
-        pause_s_max = 0.002
+        with self._line.place() as mine:
+            await self._line.wait_briefly(mine, Deadline(timeout_s / 2))
+            return await self._add(n, timeout_s, deadline_s)
+
+    async def _add(self, n: int, timeout_s: float, deadline_s: float) -> int:
+        pause_s_max, fresh = 0.002, False
         while True:
-            revision, value = self._seen
+            revision, value = self._line.seen or (0, 0)
             left_s = deadline_s - io.now_s()
             if left_s <= 0:
                 raise errors.Unavailable(
@@ -76,20 +86,22 @@ class Counter(io.LoopBound):
                 (found,) = result.responses
                 self._note(found if isinstance(found, KeyValue) else None)
                 # Another program changed the counter first. A random pause keeps the competing programs from all
-                # retrying at once.
-                await io.Flag().wait(random.uniform(0.0, pause_s_max))
-                pause_s_max = min(pause_s_max * 2, PAUSE_S_MAX)
+                # retrying at once. But it outdates the value, so only every second attempt is followed by one.
+                if fresh:
+                    await io.Flag().wait(random.uniform(0.0, pause_s_max))
+                    pause_s_max = min(pause_s_max * 4, PAUSE_S_MAX)
+                fresh = not fresh
             elif total is None:
                 raise errors.InvalidArgument(
                     f"{self.key} is {value}; with {n} added it does not fit into 64 bits"
                 )
             else:
-                self._seen = (result.revision, total)
+                self._line.seen = (result.revision, total)
                 return total
 
     def _note(self, kv: KeyValue | None) -> int:
         seen = (0, 0) if kv is None else (kv.mod_revision, parse(self.key, kv.value))
-        self._seen = seen
+        self._line.seen = seen
         return seen[1]
 
 

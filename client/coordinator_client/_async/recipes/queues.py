@@ -6,7 +6,9 @@ item that is not claimed is *free*.
 
 import contextlib
 import secrets
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from types import TracebackType
 from typing import Self
 
@@ -18,6 +20,7 @@ from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.core.txn import Txn
 from coordinator_client._async.core.writes import NoNumber, RepeatableWrites
+from coordinator_client._async.recipes.line import PATIENCE_S, Line
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import (
     Delete,
@@ -53,12 +56,15 @@ class _FreeItems:
 class ItemQueue(io.LoopBound):
     """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
+    _root = "/queues/"
     _with_priority = False
 
-    def __init__(self, keys: KeySpace, name: str, root: str) -> None:
+    def __init__(self, keys: KeySpace, name: str, line_at: Callable[[str], Line]) -> None:
         self._keys = keys
         self._name = validation.name(name, "queue")
-        self._layout = Layout(f"{root}{name}/")
+        self._layout = Layout(f"{self._root}{name}/")
+        self._line = line_at(self.prefix)
+        """The waiting consumers of this client, of which only the first watches. Its `seen` is the last read."""
         self._spread = Spread()
         self._uncertain_claims: dict[str, str] = {}
         """The claims whose write had an unknown outcome.
@@ -149,27 +155,58 @@ class ItemQueue(io.LoopBound):
         deadline = Deadline(timeout_s)
         found = await self._read_free_items()
         while True:
-            if found.ids:
-                id = self._spread.choose(found.ids)
-                result = await (self._take(id) if session is None else self._claim(id, session))
-                self._spread.note(result.succeeded)
-                if result.succeeded:
-                    return id, result
-                # Another program got the item first. The failed transaction has also read the items that are left.
-                found = await self._read_free_items(result)
-            elif await await_change(
-                self._keys,
-                self.prefix,
-                found.revision,
-                deadline,
-                self._layout.brings_items,
-                cluster_id=found.cluster_id,
-            ):
-                if (pause_s := self._spread.pause_s()) > 0:
-                    await io.Flag().wait(pause_s)
-                found = await self._read_free_items()
-            else:
+            id = self._choose(found, deadline)
+            if id is None:
+                id = await self._await_item(deadline)
+            if id is None:
                 raise errors.DeadlineExceeded(f"{self.prefix} had no item for {timeout_s} s")
+            try:
+                result = await (self._take(id) if session is None else self._claim(id, session))
+            finally:
+                self._line.trying.pop(id, None)
+            self._spread.note(result.succeeded)
+            if result.succeeded:
+                if (seen := self._line.seen).revision < result.revision:
+                    self._line.seen = replace(seen, ids=[each for each in seen.ids if each != id])
+                return id, result
+            # Another program got the item first. The failed transaction has also read the items that are left.
+            found = await self._read_free_items(result)
+
+    def _choose(self, found: _FreeItems, deadline: Deadline) -> str | None:
+        """Returns the item to try. Those that other callers are trying are left to them, if waiting can help."""
+        trying, now_s = self._line.trying, io.now_s()
+        ids = [id for id in found.ids if trying.get(id, now_s) <= now_s]
+        if not ids and (found.last or deadline.passed):
+            ids = found.ids
+        if not ids:
+            return None
+        id = self._spread.choose(ids)
+        trying[id] = now_s + PATIENCE_S
+        return id
+
+    async def _await_item(self, deadline: Deadline) -> str | None:
+        """Waits for the caller's turn, and then for an item to try; returns None at the deadline."""
+        with self._line.place() as mine:
+            while not await mine.wait(deadline.left_s()):
+                if deadline.passed:
+                    return None
+            found: _FreeItems = self._line.seen
+            while (id := self._choose(found, deadline)) is None:
+                # No event tells that an attempt of another caller is cancelled or stuck, so look again soon.
+                until = Deadline(deadline.limit_s(PATIENCE_S)) if found.ids else deadline
+                changed = found.last or await await_change(
+                    self._keys,
+                    self.prefix,
+                    found.revision,
+                    until,
+                    partial(self._layout.follow, set()),
+                    cluster_id=found.cluster_id,
+                    hold_s=self._spread.pause_s(),
+                )
+                if not changed and until is deadline:
+                    return None
+                found = await self._read_free_items()
+            return id
 
     def _if_free(self, id: str, txn: Txn) -> Txn:
         """Adds the condition that an item is still free."""
@@ -291,7 +328,9 @@ class ItemQueue(io.LoopBound):
             )
         # Return the revision of the first page. The caller's watch must start there, because items on that page may
         # have become free since it was read.
-        return replace(found, revision=first.revision, cluster_id=first.cluster_id)
+        found = replace(found, revision=first.revision, cluster_id=first.cluster_id)
+        self._line.seen = found
+        return found
 
     def _parse(self, result: TxnResult) -> _FreeItems:
         items, claims = result.responses
@@ -337,9 +376,6 @@ class Queue(ItemQueue):
     is stored in the keys /queues/<name>/items/… and /queues/<name>/claims/….
     """
 
-    def __init__(self, keys: KeySpace, name: str) -> None:
-        super().__init__(keys, name, "/queues/")
-
     async def put(self, value: str | bytes, *, timeout_s: float | None = None) -> QueueItem:
         """Adds an item at the end of the queue, and returns the item.
 
@@ -355,10 +391,8 @@ class PriorityQueue(ItemQueue):
     other respects it works like `Queue`. The keys are below /priority-queues/<name>/.
     """
 
+    _root = "/priority-queues/"
     _with_priority = True
-
-    def __init__(self, keys: KeySpace, name: str) -> None:
-        super().__init__(keys, name, "/priority-queues/")
 
     async def put(
         self, value: str | bytes, priority: int = 100, *, timeout_s: float | None = None

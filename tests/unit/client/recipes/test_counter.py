@@ -1,10 +1,14 @@
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from coordinator_client import Client, InvalidArgument, OutcomeUnknown, Unavailable, aio
+from coordinator_client._async.core.txn import Txn
+from coordinator_client._async.recipes import line
 from coordinator_client._async.recipes.counter import check_step, parse, sum_of
 from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
 
@@ -85,6 +89,52 @@ async def test_an_increment_counts_once_despite_a_lost_reply(client: aio.Client)
         assert await counter.add() == number
     assert loss.lost == 6
     assert await counter.get() == 3
+
+
+def count_transactions(monkeypatch, first=None):
+    """Returns a list that grows with each transaction of the client. The first one waits for the event `first`."""
+    commit, sent = Txn.commit, []
+
+    async def counted(txn, **options):
+        sent.append(txn)
+        if first is not None and len(sent) == 1:
+            await first.wait()
+        return await commit(txn, **options)
+
+    monkeypatch.setattr(Txn, "commit", counted)
+    return sent
+
+
+async def test_callers_of_one_client_do_not_defeat_each_other(client, monkeypatch):
+    monkeypatch.setattr(line, "PATIENCE_S", 60)
+    sent = count_transactions(monkeypatch)
+    sums = await asyncio.gather(*(client.counter("c").add() for _ in range(20)))
+    assert sums == list(range(1, 21)) and len(sent) == 20
+
+
+@pytest.mark.parametrize(
+    "fate", ["cancelled", "stuck", "stuck for longer than the others can wait"]
+)
+async def test_an_increment_that_does_not_end_harms_no_other(client, monkeypatch, fate):
+    monkeypatch.setattr(line, "PATIENCE_S", 0.02 if fate == "stuck" else 60)
+    go_on = asyncio.Event()
+    sent = count_transactions(monkeypatch, go_on)
+    timeout_s = 1 if "longer" in fate else 600
+    first, second = (asyncio.create_task(client.counter("c").add(100)) for _ in range(2))
+    others = asyncio.gather(*(client.counter("c").add(timeout_s=timeout_s) for _ in range(2)))
+    await until(lambda: sent)
+    second.cancel()
+    if fate == "cancelled":
+        first.cancel()
+    assert sorted(await asyncio.wait_for(others, 10)) == [1, 2]
+    go_on.set()
+    assert fate == "cancelled" or await first == 102
+
+
+def test_threads_of_one_client_get_each_sum_once(blocking: Client) -> None:
+    with ThreadPoolExecutor(8) as pool:
+        sums = pool.map(lambda _: blocking.counter("c").add(), range(16))
+        assert sorted(sums) == list(range(1, 17))
 
 
 async def test_an_increment_without_contention_needs_one_transaction(client: aio.Client) -> None:

@@ -42,7 +42,7 @@ def batch(*changes: tuple[str, str]) -> EventBatch:
 def test_changes_after_which_the_queue_is_read_again(
     changes: list[tuple[str, str]], brings: bool
 ) -> None:
-    assert LAYOUT.brings_items(batch(*changes)) == brings
+    assert LAYOUT.follow(set(), batch(*changes)) == brings
 
 
 def test_claimed_items_are_not_free() -> None:

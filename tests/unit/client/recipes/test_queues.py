@@ -12,12 +12,13 @@ from coordinator_client import (
     DeadlineExceeded,
     InvalidArgument,
     OutcomeUnknown,
+    Put,
     SessionLost,
     aio,
 )
 from coordinator_client._async.recipes import queues
 from tests.support.ports import NOWHERE
-from tests.support.waiting import idle
+from tests.support.waiting import idle, until
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
 
@@ -101,6 +102,75 @@ async def test_a_waiting_consumer_gets_new_items(client: aio.Client) -> None:
     for text in "abc":
         await client.queue("q").put(text)
     assert sorted([(await task).text for task in taking]) == ["a", "b", "c"]
+
+
+async def waiting(client: aio.Client, count: int, timeout_s: float = WAIT_S) -> list[asyncio.Task]:
+    """Starts consumers, and returns them once they wait."""
+    places = client.queue("q")._line._places
+    count_before = len(places)
+    tasks = [asyncio.create_task(client.queue("q").take(timeout_s)) for _ in range(count)]
+    await until(lambda: len(places) == count_before + count)
+    return tasks
+
+
+async def test_an_item_wakes_one_consumer_of_a_client(client, monkeypatch):
+    monkeypatch.setattr(queues, "PATIENCE_S", 60)
+    tasks, reads, parse = await waiting(client, 25), [], queues.ItemQueue._parse
+    monkeypatch.setattr(queues.ItemQueue, "_parse", lambda *a: reads.append(a) or parse(*a))
+    for number in range(3):
+        await client.queue("q").put("a")
+        done, tasks = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        assert len(done) == 1 and len(reads) == number + 1
+    await client.txn().then(*(Put(f"/queues/q/items/{n}", "b") for n in range(22))).commit()
+    assert len({item.id for item in await asyncio.gather(*tasks)}) == 22 and len(reads) == 4
+
+
+@pytest.mark.parametrize("fate", ["cancelled", "stuck", "failed"])
+async def test_an_item_goes_to_the_next_consumer_if_the_woken_one_does_not_take_it(
+    client, monkeypatch, fate
+):
+    async def take(*_):
+        monkeypatch.undo()
+        if fate == "failed":
+            raise OutcomeUnknown("lost")
+        if fate == "cancelled":
+            first.cancel()
+        await asyncio.Event().wait()
+
+    (first,), (second,) = await waiting(client, 1), await waiting(client, 1)
+    monkeypatch.setattr(queues.ItemQueue, "_take", take)
+    await client.queue("q").put("a")
+    assert (await second).text == "a"
+    first.cancel()
+    await asyncio.gather(first, return_exceptions=True)
+
+
+async def test_the_next_consumer_waits_on_when_the_first_gives_up_in_an_outage(stage, client):
+    (first,), (second,) = await waiting(client, 1), await waiting(client, 1)
+    await stage.elect(None)
+    first.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await first
+    await stage.elect(1)
+    with pytest.raises(DeadlineExceeded):
+        await client.queue("q").take(0.01)
+    await client.queue("q").put("a")
+    assert (await second).text == "a"
+
+
+async def test_an_item_that_another_program_takes_during_the_pause_costs_no_call(
+    clients, monkeypatch
+):
+    monkeypatch.setattr(queues.Spread, "pause_s", lambda _: WAIT_S)
+    left, follow = [], queues.Layout.follow
+    monkeypatch.setattr(queues.Layout, "follow", lambda *a: left.append(follow(*a)) or left[-1])
+    (slow,) = await waiting(clients[0], 1)
+    last_read = clients[0].queue("q")._line.seen
+    await clients[1].queue("q").put("a")
+    await clients[1].queue("q").take(0)
+    await until(lambda: left == [True, False])
+    assert clients[0].queue("q")._line.seen is last_read and not slow.done()
+    slow.cancel()
 
 
 @pytest.mark.ci
