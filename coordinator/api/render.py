@@ -1,7 +1,7 @@
 """Converts results and records of the state machine to messages of the native API."""
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
 
 from coordinator.net.protobuf import EncodedMessage, PartlyEncoded, field, varint_field
@@ -98,14 +98,19 @@ _NOT_SUCCEEDED = kv_pb2.TxnResponse()
 
 def key_value(kv: KeyValue) -> common_pb2.KeyValue:
     """Converts a key-value pair to its protobuf message."""
-    return common_pb2.KeyValue(
-        key=kv.key,
-        value=kv.value,
-        create_revision=kv.create_revision,
-        mod_revision=kv.mod_revision,
-        version=kv.version,
-        session=signed_id(kv.session),
-    )
+    return _fill(common_pb2.KeyValue(), kv)
+
+
+def _fill(message: common_pb2.KeyValue, kv: KeyValue) -> common_pb2.KeyValue:
+    """Writes a key into a message. Within a list, this is four times as fast as creating and copying one."""
+    message.key = kv.key
+    message.value = kv.value
+    message.create_revision = kv.create_revision
+    message.mod_revision = kv.mod_revision
+    message.version = kv.version
+    if kv.session:
+        message.session = signed_id(kv.session)
+    return message
 
 
 def key_columns(kvs: Sequence[KeyValue]) -> kv_pb2.KeyColumns:
@@ -127,17 +132,9 @@ def range_response(
     response = kv_pb2.RangeResponse(header=header, more=result.more, count=result.count)
     if result.children:
         response.children.extend(result.children)
-    # The keys' messages are created in place, because creating and then copying them takes twice as long.
     add = response.kvs.add
     for kv in result.kvs:
-        add(
-            key=kv.key,
-            value=kv.value,
-            create_revision=kv.create_revision,
-            mod_revision=kv.mod_revision,
-            version=kv.version,
-            session=signed_id(kv.session),
-        )
+        _fill(add(), kv)
     return response
 
 
@@ -173,17 +170,21 @@ def _response_op(result: RangeResult | PutResult | DeleteResult | TxnResult) -> 
     return kv_pb2.ResponseOp(txn=txn_response(result))
 
 
-def event(event: Event, revision: int, prev_kv: bool) -> common_pb2.Event:
-    """Converts an event that happened at `revision` to its protobuf message."""
-    prev = key_value(event.prev) if prev_kv and event.prev is not None else None
+def event(
+    event: Event, revision: int, prev_kv: bool, into: common_pb2.Event | None = None
+) -> common_pb2.Event:
+    """Converts an event that happened at `revision` to its message. Passing the message as `into` saves a copy."""
+    message = common_pb2.Event() if into is None else into
+    if prev_kv and event.prev is not None:
+        _fill(message.prev_kv, event.prev)
     if event.kv is not None:
-        return common_pb2.Event(type=common_pb2.Event.PUT, kv=key_value(event.kv), prev_kv=prev)
-    return common_pb2.Event(
-        type=common_pb2.Event.DELETE,
-        kv=common_pb2.KeyValue(key=event.key, mod_revision=revision),
-        prev_kv=prev,
-        cause=common_pb2.Cause.Name(int(event.cause)),
-    )
+        message.type = common_pb2.Event.PUT
+        _fill(message.kv, event.kv)
+    else:
+        message.type = common_pb2.Event.DELETE
+        message.kv.key, message.kv.mod_revision = event.key, revision
+        message.cause = int(event.cause)  # type: ignore[assignment]
+    return message
 
 
 def event_batches(
@@ -192,17 +193,16 @@ def event_batches(
     """Returns the events of one revision as one batch, or as several partial batches of about `size_bytes_max`."""
     revision = matched.revision
     author, time_ms = author_and_time(matched.stamp)
-    parts = list(_parts((event(e, revision, prev_kv) for e in matched.events), size_bytes_max))
-    return [
-        common_pb2.EventBatch(
-            revision=revision,
-            events=part,
-            partial=i + 1 < len(parts),
-            author=author,
-            time_ms=time_ms,
-        )
-        for i, part in enumerate(parts)
-    ]
+    batches: list[common_pb2.EventBatch] = []
+    size = size_bytes_max
+    for each in matched.events:
+        if size >= size_bytes_max:
+            batches.append(common_pb2.EventBatch(revision=revision, author=author, time_ms=time_ms))
+            add, size = batches[-1].events.add, 0
+        size += event(each, revision, prev_kv, add()).ByteSize()
+    for batch in batches[:-1]:
+        batch.partial = True
+    return batches
 
 
 def key_version(kv: KeyValue, cause: Cause) -> kv_pb2.KeyVersion:
@@ -217,21 +217,6 @@ def key_version(kv: KeyValue, cause: Cause) -> kv_pb2.KeyVersion:
         author=author,
         time_ms=time_ms,
     )
-
-
-def _parts(
-    events: Iterable[common_pb2.Event], size_bytes_max: int
-) -> Iterator[list[common_pb2.Event]]:
-    part: list[common_pb2.Event] = []
-    size = 0
-    for message in events:
-        part.append(message)
-        size += message.ByteSize()
-        if size >= size_bytes_max:
-            yield part
-            part, size = [], 0
-    if part:
-        yield part
 
 
 def session(record: Session, key_count: int) -> session_pb2.SessionRecord:

@@ -9,7 +9,7 @@ returned as that one prefix, which is called a *child*.
 
 import operator
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Protocol
 
@@ -26,9 +26,6 @@ this overhead were not counted, a message with many short keys would be several 
 """
 MEASURED_KEYS = 256
 """The number of keys whose sizes are added up in one step when a range must fit into a size limit."""
-
-_key = operator.attrgetter("key")
-_value = operator.attrgetter("value")
 
 
 class View(Protocol):
@@ -153,18 +150,21 @@ def read_range(
     )
     if query.keys_only:
         page = map(without_value, page)
-    kvs = list(page) if size_bytes_max is None else _take(page, size_bytes_max)
+    kvs = list(page) if size_bytes_max is None else take(page, size_bytes_max)
     return RangeResult(tuple(kvs), more=len(kvs) < count, count=count)
 
 
-def _take(page: Iterator[KeyValue], size_bytes_max: int) -> list[KeyValue]:
+def size_of_all(kvs: Sequence[KeyValue]) -> int:
+    """Returns the sum of `size_of`, but much faster."""
+    return sum([len(kv.key) + len(kv.value) for kv in kvs]) + KV_OVERHEAD_BYTES * len(kvs)
+
+
+def take(page: Iterator[KeyValue], size_bytes_max: int) -> list[KeyValue]:
     """Returns as many of the first keys as fit into a size; at least one."""
     kvs: list[KeyValue] = []
     left = size_bytes_max
     while more := list(islice(page, MEASURED_KEYS)):
-        # Adding up the lengths of many keys at once is much faster than calling `size_of` for each key.
-        size = sum(map(len, map(_key, more))) + sum(map(len, map(_value, more)))
-        left -= size + KV_OVERHEAD_BYTES * len(more)
+        left -= size_of_all(more)
         kvs += more
         if left < 0:
             return kvs[: _fit(kvs, size_bytes_max)]

@@ -4,8 +4,7 @@ from collections.abc import AsyncIterator, Iterable
 from heapq import merge
 
 from coordinator.gateways.etcd import errors
-from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
-from coordinator.gateways.etcd.render import key_value
+from coordinator.gateways.etcd.render import range_response
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
 from coordinator.state.model import KeyValue
@@ -15,8 +14,9 @@ from coordinator.state.view import (
     arrange,
     passes,
     selects,
-    size_of,
+    size_of_all,
     sorts,
+    take,
     without_value,
 )
 from coordinator.work.steps import TimeSlicer
@@ -163,12 +163,15 @@ class _Reply:
 
     def add(self, kvs: Iterable[KeyValue]) -> bool:
         """Adds keys; returns False if not all of them fit."""
-        for kv in map(without_value, kvs) if self._keys_only else kvs:
-            self._left_bytes -= size_of(kv)
-            if self._left_bytes < 0 and self.kvs:
-                return False
-            self.kvs.append(kv)
-        return True
+        page = list(map(without_value, kvs) if self._keys_only else kvs)
+        if (size := size_of_all(page)) <= self._left_bytes:
+            self._left_bytes -= size
+            self.kvs += page
+            return True
+        fitting = take(iter(page), self._left_bytes)
+        if not self.kvs or size_of_all(fitting) <= self._left_bytes:
+            self.kvs += fitting
+        return False
 
 
 async def _arranged(kvs: list[KeyValue], query: Range, slicer: TimeSlicer) -> list[KeyValue]:
@@ -193,23 +196,20 @@ async def _arranged(kvs: list[KeyValue], query: Range, slicer: TimeSlicer) -> li
 
 def is_large(result: RangeResult) -> bool:
     """Returns whether a result has more than one page of keys."""
-    return len(result.kvs) > PAGE_KEYS or sum(map(size_of, result.kvs)) > PAGE_SIZE_BYTES
+    return len(result.kvs) > PAGE_KEYS or size_of_all(result.kvs) > PAGE_SIZE_BYTES
 
 
 async def encode(result: RangeResult, slicer: TimeSlicer) -> list[bytes]:
     """Returns the keys of a result as encoded parts of the reply. Yields to other tasks between pages."""
     parts = []
-    page: list[mvcc_pb2.KeyValue] = []
-    size = 0
-    for kv in result.kvs:
-        if slicer.due:
-            await slicer.pause()
-        page.append(key_value(kv))
-        size += size_of(kv)
-        if size >= PAGE_SIZE_BYTES or len(page) == PAGE_KEYS:
-            parts.append(kv_pb2.RangeResponse(kvs=page).SerializeToString())
-            page, size = [], 0
-    parts.append(kv_pb2.RangeResponse(kvs=page).SerializeToString())
+    for start in range(0, len(result.kvs), PAGE_KEYS):
+        left = result.kvs[start : start + PAGE_KEYS]
+        while left:
+            if slicer.due:
+                await slicer.pause()
+            page = tuple(take(iter(left), PAGE_SIZE_BYTES))
+            parts.append(range_response(RangeResult(page)).SerializeToString())
+            left = left[len(page) :]
     return parts
 
 

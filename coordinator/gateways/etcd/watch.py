@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from coordinator.errors import RequestError
@@ -22,6 +22,7 @@ from coordinator.node.reads.watches import (
     Watcher,
 )
 from coordinator.state.commands import Selector
+from coordinator.state.model import Event
 from coordinator.work.scheduler import Kind, current_scheduler
 
 WatchStream = Stream[pb.WatchRequest, pb.WatchResponse | PartlyEncoded | EncodedMessage]
@@ -348,8 +349,7 @@ def encode(matched: MatchedBatch, prev_kv: bool) -> bytes:
     """Returns the encoded events of a batch, which are encoded only once for all watches."""
     encoded = matched.rendered.get(("etcd", prev_kv))
     if encoded is None:
-        events = [render.event(event, matched.revision, prev_kv) for event in matched.events]
-        encoded = pb.WatchEvents(events=events).SerializeToString()
+        encoded = _encoded(matched.events, matched.revision, prev_kv)
         matched.rendered["etcd", prev_kv] = encoded
     assert isinstance(encoded, bytes)
     return encoded
@@ -357,6 +357,13 @@ def encode(matched: MatchedBatch, prev_kv: bool) -> bytes:
 
 def fragments(matched: MatchedBatch, prev_kv: bool) -> Iterator[bytes]:
     """Yields the encoded events of a batch in one or more parts of about EVENTS_SIZE_BYTES_MAX."""
-    events = (render.event(event, matched.revision, prev_kv) for event in matched.events)
-    encoded = (pb.WatchEvents(events=[event]).SerializeToString() for event in events)
+    encoded = (_encoded((event,), matched.revision, prev_kv) for event in matched.events)
     yield from portions(encoded, EVENTS_SIZE_BYTES_MAX)
+
+
+def _encoded(events: Iterable[Event], revision: int, prev_kv: bool) -> bytes:
+    message = pb.WatchEvents()
+    add = message.events.add
+    for event in events:
+        render.event(event, revision, prev_kv, add())
+    return message.SerializeToString()
