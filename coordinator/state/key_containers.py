@@ -75,6 +75,44 @@ class KeyIndex(SortedList):  # type: ignore[misc]  # sortedcontainers has no typ
         keys: list[bytes] = self._lists[position]
         return keys[bisect_left(keys, low)] < high
 
+    def names(
+        self, low: bytes, high: bytes | None, start: int, delimiter: bytes, limit: int
+    ) -> list[bytes]:
+        """Lists the keys within [low, high) like a directory, without visiting those in its subdirectories.
+
+        A name is a key from the position `start` on, up to and including the next delimiter, which is UTF-8 and may be
+        empty. The keys must not differ before `start`. The list ends soon after it has exceeded `limit`.
+        """
+        names: list[bytes] = []
+        append, size = names.append, len(delimiter)
+        while len(names) <= limit and (block := bisect_left(self._maxes, low)) < len(self._maxes):
+            keys: list[bytes] = self._lists[block]
+            at, stop = (
+                bisect_left(keys, low),
+                len(keys) if high is None else bisect_left(keys, high),
+            )
+            if at >= stop:
+                break
+            low = keys[stop - 1] + b"\0"
+            if not size or keys[at].find(delimiter, start) < 0:
+                plain = [key[start:] for key in keys[at:stop]]
+                if not size or delimiter not in b"".join(plain):
+                    names += plain
+                    continue
+            after, beyond = delimiter[:-1] + bytes((delimiter[-1] + 1,)), low
+            while at < stop:
+                key = keys[at]
+                at += 1
+                if (end := key.find(delimiter, start)) < 0:
+                    append(key[start:])
+                else:
+                    append(key[start : end + size])
+                    beyond = key[:end] + after
+                    if at < stop and keys[at] < beyond:
+                        at = bisect_left(keys, beyond, at, stop)
+            low = max(low, beyond)
+        return names
+
     def _expand(self, pos: int) -> None:
         count = len(self._lists)
         super()._expand(pos)

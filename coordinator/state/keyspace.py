@@ -104,7 +104,14 @@ class Keyspace:
         return self._live.parts[hash(key) % PARTS].get(key)
 
     def scan(self, low: bytes, high: bytes | None) -> Iterator[KeyValue]:
-        return map(self._live.__getitem__, self._index.irange(low, high, (True, False)))
+        parts, keys = self._live.parts, self._index.irange(low, high, (True, False))
+        return (parts[hash(key) % PARTS][key] for key in keys)
+
+    def names(
+        self, low: bytes, high: bytes | None, start: int, delimiter: bytes, limit: int
+    ) -> list[bytes]:
+        """See `KeyIndex.names`."""
+        return self._index.names(low, high, start, delimiter, limit)
 
     def count(self, low: bytes, high: bytes | None) -> int:
         return count_within(self._index, low, high)
@@ -255,6 +262,21 @@ class Keyspace:
         deleted = self._deleted.irange(low, high, (True, False))
         last = max((self._versions[key][-1].mod_revision for key in deleted), default=0)
         return max(last, self.forgotten.within(low, high))
+
+    def changed_at(self, low: bytes, high: bytes | None) -> int:
+        """Returns the higher of `deleted_at` and the last `mod_revision` within the bounds.
+
+        It first looks for a recent change in history, as long as that is cheaper than reading the keys.
+        """
+        left = self.count(low, high) // 4
+        for revision in range(self.revision, self.base_revision, -1):
+            events = self._history.events_at(revision - self._history.first_revision)
+            if any(low <= e.key and (high is None or e.key < high) for e in events[:left]):
+                return revision
+            if (left := left - len(events) - SCAN_COST) <= 0:
+                break
+        written = max(map(_mod_revision, self.scan(low, high)), default=0)
+        return max(written, self.deleted_at(low, high))
 
     def unfreed_deletions(self) -> Iterator[tuple[bytes, int]]:
         """Returns the compacted deletions that `forgotten` may still lack, as keys with revisions."""

@@ -439,6 +439,14 @@ class StateMachine:
         """See `Keyspace.deleted_at`."""
         return self._keyspace.deleted_at(*bounds(selector))
 
+    def changed_at(self, selector: Selector) -> int:
+        """See `Keyspace.changed_at`."""
+        return self._keyspace.changed_at(*bounds(selector))
+
+    def names(self, selector: Selector, start: int, delimiter: bytes, limit: int) -> list[bytes]:
+        """See `KeyIndex.names`."""
+        return self._keyspace.names(*bounds(selector), start, delimiter, limit)
+
     def last_change_of(self, key: bytes) -> int:
         """Returns the revision of the last write or delete of a key.
 

@@ -8,6 +8,7 @@ that can happen.
 import asyncio
 import math
 from collections.abc import Iterable
+from functools import cached_property
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.health import HOST_CHECK
@@ -30,10 +31,16 @@ class Holders:
         """`delayed` is True if a lock stays blocked for a while after its session ends. It is False for a semaphore.
 
         `sessions` is None if there are too many to examine. Any of them is then assumed to be about to end.
+        Otherwise it is only iterated when it is first needed.
         """
-        self._sessions = None if sessions is None else frozenset(sessions) - {0}
+        self._source = sessions
         self._delayed = delayed
         self._known_at, self._known_s = -math.inf, 0.0
+
+    @cached_property
+    def _sessions(self) -> frozenset[int] | None:
+        source, self._source = self._source, None
+        return None if source is None else frozenset(source) - {0}
 
     def stale_wait_s(self, system: UserNode) -> float:
         """Returns for how long this member may be stale before another session could have taken one of the locks."""

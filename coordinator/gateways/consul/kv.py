@@ -1,6 +1,7 @@
 """Consul's endpoint `kv`: reads, writes and deletes entries of the key-value store."""
 
 import re
+from collections.abc import Iterator
 from functools import partial
 from operator import attrgetter
 from urllib.parse import quote, urlencode
@@ -33,13 +34,13 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import EntriesResult, Problem
-from coordinator.state.view import child_of, with_prefix
+from coordinator.state.view import with_prefix
 from coordinator_common.refusals import LOCKS_WAIT
 
 SEMAPHORE_FLAGS = 0xE0F69A2BAA414DE0
 """The flags of the key of a semaphore's contender. Unlike a lock, Go's client gives up if it can't acquire that key."""
 
-_mod_revision = attrgetter("mod_revision")
+_key = attrgetter("key")
 _session = attrgetter("session")
 
 
@@ -80,63 +81,58 @@ class _Listing:
 
     def values(self) -> Answer:
         parts = self._readable(self._selector)
-        kvs = self._all(parts)
-        if kvs is None:
+        if self._are_many(parts):
             raise _too_many()
-        return self._answer(self._entries.list_of(kvs) if kvs else None, kvs, parts)
+        kvs = self._all(parts)
+        return self._answer(self._entries.list_of(kvs) if kvs else None, [*map(_key, kvs)], parts)
 
     def names(self) -> Answer:
-        call, prefix = self._call, self._selector.key
+        call, start = self._call, len(self._selector.key)
         separator = (call.text("separator") or call.text("seperator")).encode(errors="replace")
-        parts = self._readable(self._selector)
-        kvs = self._all(parts)
-        if kvs is None:
-            return self._names_of_many(parts, separator)
-        names = [kv.key for kv in kvs]
-        if separator:
-            names = [*dict.fromkeys([child_of(key, prefix, separator) or key for key in names])]
+        state, parts = call.node.state, self._readable(self._selector)
+        many = self._are_many(parts)
+        if many and not separator:
+            raise _too_many()
+        names = [
+            name for part in parts for name in state.names(part, start, separator, LIST_LENGTH_MAX)
+        ]
+        if len(parts) > 1:
+            names = [*dict.fromkeys(names)]
+        if len(names) > LIST_LENGTH_MAX:
+            raise _too_many()
+        head = self._selector.key[len(self._entries.prefix) :]
+        size = sum(map(len, names)) + (len(head) + ENTRY_OVERHEAD_BYTES // 4) * len(names)
+        document = LongList(names, lambda name: (head + name).decode(errors="replace"), size)
+        if many:
+            # Finding the last change could hold the event loop, so the index is the current revision.
+            return Answer(document, index=state.revision, keys=parts, view=hash(tuple(names)))
         # Listing the root returns an empty list instead of 404 if there are no keys.
-        return self._answer(self._list_of(names) if names or not call.name else None, kvs, parts)
-
-    def _names_of_many(self, parts: tuple[Selector, ...], separator: bytes) -> Answer:
-        """Lists key names up to the next `separator`, without reading every key. Uses the current revision as index."""
-        if not separator or parts != (self._selector,):
-            raise _too_many()
-        state = self._call.node.state
-        found = read(state, Range(self._selector, limit=LIST_LENGTH_MAX, delimiter=separator))
-        if found.more:
-            raise _too_many()
-        names = sorted([*found.children, *(kv.key for kv in found.kvs)])
-        return Answer(self._list_of(names), index=state.revision, keys=parts)
-
-    def _list_of(self, names: list[bytes]) -> LongList:
-        size = sum(map(len, names)) + ENTRY_OVERHEAD_BYTES // 4 * len(names)
-        return LongList(names, self._entries.name_of, size)
+        return self._answer(document if names or not call.name else None, names, parts)
 
     def _readable(self, selector: Selector) -> tuple[Selector, ...]:
         return self._call.node.rights.within(Access.READ, selector)
 
-    def _all(self, parts: tuple[Selector, ...]) -> list[KeyValue] | None:
-        """Returns all keys in the ranges `parts`, or None if there are more than LIST_LENGTH_MAX."""
-        state = self._call.node.state
-        if sum(read(state, Range(part, count_only=True)).count for part in parts) > LIST_LENGTH_MAX:
-            return None
-        return [kv for part in parts for kv in read(state, Range(part)).kvs]
+    def _are_many(self, parts: tuple[Selector, ...]) -> bool:
+        counts = (read(self._call.node.state, Range(part, count_only=True)).count for part in parts)
+        return sum(counts) > LIST_LENGTH_MAX
 
-    def _answer(self, document: object, kvs: list[KeyValue], parts: tuple[Selector, ...]) -> Answer:
+    def _all(self, parts: tuple[Selector, ...]) -> list[KeyValue]:
+        return [kv for part in parts for kv in read(self._call.node.state, Range(part)).kvs]
+
+    def _sessions(self, parts: tuple[Selector, ...]) -> Iterator[int]:
+        """Reads the keys only when it is iterated, which is while this member is stale."""
+        yield from map(_session, self._all(parts))
+
+    def _answer(self, document: object, names: list[bytes], parts: tuple[Selector, ...]) -> Answer:
         state = self._call.node.state
-        deleted = max(map(state.deleted_at, parts), default=0)
-        index = max(deleted, max(map(_mod_revision, kvs), default=0))
-        if not kvs and deleted <= state.compacted_revision:
+        index = max(map(state.changed_at, parts), default=0)
+        holders = Holders(self._sessions(parts), delayed=False)
+        if not names and index <= state.compacted_revision:
             # History has no key with this prefix. As in Consul, wake the query when any entry is written. Spring Cloud
             # Consul relies on this, because it blocks on its prefixes one after the other. An unused prefix would
             # otherwise delay the updates of the other prefixes by minutes.
             index, parts = state.revision, self._readable(with_prefix(self._entries.prefix))
-        status, holders = (
-            404 if document is None else 200,
-            Holders(map(_session, kvs), delayed=False),
-        )
-        view = hash(tuple([kv.key for kv in kvs]))
+        status, view = 404 if document is None else 200, hash(tuple(names))
         return Answer(document, index=index, keys=parts, status=status, holders=holders, view=view)
 
 

@@ -20,7 +20,7 @@ from coordinator.work.steps import TimeSlicer
 MULTI_REPLY_SIZE_BYTES_MAX = 4 << 20
 MULTI_CHILDREN_MAX = 10_000
 """The maximum total number of children that one `multiRead` may list."""
-CHILDREN_AT_ONCE = 2_000
+CHILDREN_AT_ONCE = 10_000
 """If a znode has more children than this, they are listed in steps, between which other tasks run."""
 NAMES_PER_STEP = 250
 

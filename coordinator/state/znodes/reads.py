@@ -105,8 +105,7 @@ class Znodes:
             built_in = [key for key in self._tree.built_in[1:] if key.startswith(below.key)]
             keys = self._keyspace.copy_keys(below.key + b"\0", below.end)
             return _names_among(chain(built_in, keys), len(self.prefix), len(below.key)), stat
-        names = dict.fromkeys(self._names(below.key)) if stat.num_children else ()
-        return list(names), stat
+        return self._names(below, stat.num_children) if stat.num_children else [], stat
 
     def count(self, path: bytes, identities: Identities) -> int | ZnodeError:
         """Returns the number of all descendants of a znode.
@@ -183,25 +182,19 @@ class Znodes:
             self._require(Range(below))
         return below
 
-    def _names(self, start: bytes) -> Iterator[bytes]:
-        """Yields the names of the children, whose keys begin with `start`; some names are yielded twice."""
-        tree, size = self._tree, len(start)
-        for key in tree.built_in[1:]:
-            if key.startswith(start) and b"/" not in key[size:]:
-                yield key[size:]
-        low, high = start + b"\0", start[:-1] + b"0"
-        while True:
-            for kv in self._keyspace.scan(low, high):
-                name, slash, _ = kv.key[size:].partition(b"/")
-                if slash:
-                    if name and start + name in tree.folders:
-                        yield name
-                    low = start + name + b"0"  # skips all keys below this name
-                    break
-                if kv.znode is not None or tree.holds(kv.key):
-                    yield name
-            else:
-                return
+    def _names(self, below: Selector, count: int) -> list[bytes]:
+        """Returns the names of the `count` children, whose keys are in `below`."""
+        tree, start = self._tree, below.key
+        built_in = [key[len(start) :] for key in tree.built_in[1:] if key.startswith(start)]
+        names = [name for name in built_in if b"/" not in name]
+        names += self._keyspace.names(start + b"\0", below.end, len(start), b"/", INT_MAX)
+        # A child may be listed for its own key, and with a slash for the keys below it.
+        if built_in or b"/" in b"".join(names):
+            names = list(dict.fromkeys([name.removesuffix(b"/") for name in names]))
+        if len(names) == count:
+            return names
+        # Other interfaces have written keys whose paths are not valid.
+        return [name for name in names if name and tree.entry(self._keyspace, start + name)]
 
 
 def _names_among(keys: Iterable[bytes], path_at: int, name_at: int) -> Iterator[bytes]:

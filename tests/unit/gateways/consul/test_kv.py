@@ -207,6 +207,16 @@ async def test_long_lists(consul, monkeypatch):
     assert (await consul.get("kv/?keys&separator=/")).json == ["many/"]
 
 
+async def test_the_top_level_is_listed_without_reading_the_keys_below(consul, monkeypatch):
+    await consul.put("txn", steps(*(("set", f"deep/{number}") for number in range(50))))
+    await consul.put("kv/top", b"")
+    index = (await entry(consul, "top"))["ModifyIndex"]
+    monkeypatch.setattr("coordinator.state.keyspace.Keyspace.scan", None)
+    listed = await consul.get("kv/?keys&separator=/")
+    monkeypatch.undo()
+    assert (listed.json, listed.headers["X-Consul-Index"]) == (["deep/", "top"], str(index))
+
+
 async def test_nothing_new_enters_the_log_during_an_upgrade(monkeypatch):
     monkeypatch.setattr("coordinator.node.upkeep.state_version.VERSION", 2)
     async with serving(version=2) as consul:
