@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from coordctl import arguments, device_login, output
-from coordctl.options import options, shared_options, warn
+from coordctl.options import options, warn
 from coordctl.password_change import change_password
 from coordctl.passwords import password_file, read_password, read_secret
 from coordctl.permissions import (
@@ -64,7 +64,6 @@ def show_names(field: str, names: tuple[str, ...]) -> None:
     metavar="FILE",
     help="Log a CI job in with its provider's JWT, from this file, or from standard input if FILE is -.",
 )
-@shared_options
 def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO | None) -> None:
     """Logs in, so that later commands and programs need no password.
 
@@ -109,7 +108,6 @@ def _keep(issued: Token) -> None:
 
 
 @click.command(short_help="Ends the login that `login` stored.")
-@shared_options
 def logout() -> None:
     """Deletes the token that `login` stored for the nodes in --endpoints, and ends its login on all nodes."""
     found = StoredTokens().forget(parse_endpoints(options().endpoints))
@@ -136,7 +134,6 @@ def auth() -> None:
 
 
 @auth.command("enable")
-@shared_options
 def enable_auth() -> None:
     """Turns authentication on. Needs a user `root` with the role `root`.
 
@@ -170,7 +167,6 @@ def _hidden_from_dns(client: Client) -> list[str]:
 
 
 @auth.command("disable")
-@shared_options
 def disable_auth() -> None:
     """Turns authentication off: every client may do everything."""
     with options().connect() as client:
@@ -179,7 +175,6 @@ def disable_auth() -> None:
 
 
 @auth.command("status")
-@shared_options
 def auth_status() -> None:
     """Shows whether authentication is on, and who you are."""
     with options().connect() as client:
@@ -200,7 +195,6 @@ def auth_status() -> None:
 @click.argument("access", type=ACCESS, required=False)
 @click.argument("key", type=arguments.key, required=False)
 @keys_options
-@shared_options
 def explain(name: str, access: str | None, key: bytes | None, **keys: Any) -> None:
     """Shows whether a user may access keys, and why.
 
@@ -242,7 +236,6 @@ def user() -> None:
     help="Add the user without a password, for use with a client certificate or an API token.",
 )
 @password_file
-@shared_options
 def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> None:
     """Adds a user."""
     if no_password and password_file is not None:
@@ -257,7 +250,6 @@ def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> No
 
 @user.command("delete", short_help="Deletes a user.")
 @click.argument("name", type=arguments.text)
-@shared_options
 def delete_user(name: str) -> None:
     """Deletes a user, and names the webhooks that stop because it owned them.
 
@@ -286,7 +278,6 @@ user.add_command(change_password)
 
 
 @user.command("list")
-@shared_options
 def list_users() -> None:
     """Lists the names of all users."""
     with options().connect() as client:
@@ -296,7 +287,6 @@ def list_users() -> None:
 
 @user.command("get")
 @click.argument("name", type=arguments.text)
-@shared_options
 def get_user(name: str) -> None:
     """Shows the roles of a user."""
     with options().connect() as client:
@@ -316,7 +306,6 @@ def get_user(name: str) -> None:
 @user.command("grant")
 @click.argument("name", type=arguments.text)
 @click.argument("role", type=arguments.text)
-@shared_options
 def grant_role(name: str, role: str) -> None:
     """Gives a role to a user."""
     with options().connect() as client:
@@ -327,7 +316,6 @@ def grant_role(name: str, role: str) -> None:
 @user.command("revoke")
 @click.argument("name", type=arguments.text)
 @click.argument("role", type=arguments.text)
-@shared_options
 def revoke_role(name: str, role: str) -> None:
     """Revokes a role from a user."""
     with options().connect() as client:
@@ -345,7 +333,6 @@ def role() -> None:
 
 @role.command("add")
 @click.argument("name", type=arguments.text)
-@shared_options
 def add_role(name: str) -> None:
     """Adds a role without permissions."""
     with options().connect() as client:
@@ -355,7 +342,6 @@ def add_role(name: str) -> None:
 
 @role.command("delete")
 @click.argument("name", type=arguments.text)
-@shared_options
 def delete_role(name: str) -> None:
     """Deletes a role, and revokes it from all users."""
     with options().connect() as client:
@@ -364,7 +350,6 @@ def delete_role(name: str) -> None:
 
 
 @role.command("list")
-@shared_options
 def list_roles() -> None:
     """Lists the names of all roles."""
     with options().connect() as client:
@@ -374,7 +359,6 @@ def list_roles() -> None:
 
 @role.command("get", short_help="Shows what a role may do.")
 @click.argument("name", type=arguments.text)
-@shared_options
 def get_role(name: str) -> None:
     """Shows a role's permissions. Each line can be passed as arguments to `role grant` or `role revoke`.
 
@@ -400,7 +384,6 @@ def typed_services(keys: dict[str, Any]) -> dict[str, str]:
 @click.argument("key", type=granted_key(arguments.key), required=False)
 @keys_options
 @yes_option
-@shared_options
 def grant(name: str, access: str | None, key: bytes | None, yes: bool, **keys: Any) -> None:
     """Grants a role access to keys.
 
@@ -438,7 +421,6 @@ def warn_of_loss(name: str, lost: list[str]) -> dict[str, list[str]]:
 @click.argument("key", type=granted_key(str), required=False)
 @keys_options
 @yes_option
-@shared_options
 def revoke(name: str, access: str | None, key: str | None, yes: bool, **keys: Any) -> None:
     """Revokes a permission from a role. Pass the same arguments as to `role grant`.
 

@@ -14,7 +14,6 @@ from coordctl.options import (
     error_message,
     options,
     print_error,
-    shared_options,
 )
 from coordinator_client import Client, errors
 from coordinator_client._model import calls
@@ -74,7 +73,6 @@ def since(value: str) -> int:
     "2026-01-31T08:00.",
 )
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
-@shared_options
 def audit(user: str, prefix: bytes, since_ms: int | None, as_json: bool) -> None:
     """Shows logins, denials and administrative calls from the audit logs of all nodes, in order of time.
 

@@ -9,7 +9,7 @@ import click
 
 from coordctl import arguments
 from coordctl.accounts import report
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options
+from coordctl.options import EXIT_FAILED, options, print_error
 from coordctl.survey import examined_members
 from coordinator_client import Client, KeyValue, errors
 from coordinator_common import validation
@@ -48,7 +48,6 @@ def cert() -> None:
     is_flag=True,
     help="Revoke a certificate even if a member uses it, which disconnects that member from the cluster.",
 )
-@shared_options
 def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> None:
     """Permanently revokes the certificate in each FILE on all nodes, and closes the connections that use it.
 
@@ -94,7 +93,6 @@ def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> No
 
 
 @cert.command("list")
-@shared_options
 def list_revoked() -> None:
     """Lists the certificates that `cert revoke` has revoked."""
     with options().connect() as client:

@@ -5,7 +5,7 @@ import sys
 import click
 
 from coordctl import arguments, output
-from coordctl.options import options, shared_options
+from coordctl.options import options
 from coordctl.signals import closing_on_interrupt
 from coordinator_client import ChannelMessage
 from coordinator_common.empty_arguments import MayBeEmpty
@@ -14,7 +14,6 @@ from coordinator_common.empty_arguments import MayBeEmpty
 @click.command(short_help="Sends a message to the subscribers of a channel.")
 @click.argument("channel", type=arguments.key)
 @click.argument("message", required=False, type=MayBeEmpty(arguments.raw))
-@shared_options
 def publish(channel: bytes, message: bytes | None) -> None:
     """Sends a message to the current subscribers of a channel.
 
@@ -36,7 +35,6 @@ def publish(channel: bytes, message: bytes | None) -> None:
     help="Subscribe to all channels that match this pattern, such as 'news.*'. May be given several times.",
 )
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
-@shared_options
 def subscribe(channels: tuple[bytes, ...], patterns: tuple[bytes, ...], count: int | None) -> None:
     """Prints the messages of channels as they come, until interrupted."""
     if not channels and not patterns:
@@ -78,7 +76,6 @@ def show_message(message: ChannelMessage) -> None:
     "channels", short_help="Lists the channels that have subscribers or recent messages."
 )
 @click.argument("pattern", required=False, type=arguments.key)
-@shared_options
 def list_channels(pattern: bytes | None) -> None:
     """Lists the pub/sub channels that have subscribers or recent messages.
 

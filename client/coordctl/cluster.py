@@ -15,7 +15,6 @@ from coordctl.options import (
     connection_suffix,
     options,
     print_error,
-    shared_options,
     warn,
 )
 from coordctl.survey import examined_members
@@ -28,7 +27,6 @@ MEMBER_COLUMNS = ("name", "client", "peer", "role", "lag", "connected", "id")
 
 
 @click.command()
-@shared_options
 def members() -> None:
     """Lists the members of the cluster, as `member list` does."""
     show_members()
@@ -40,7 +38,6 @@ def member() -> None:
 
 
 @member.command("list")
-@shared_options
 def list_members() -> None:
     """Lists the members of the cluster."""
     show_members()
@@ -81,7 +78,6 @@ def _naming_members() -> Iterator[Client]:
 @member.command("add")
 @click.argument("name", type=arguments.text)
 @click.argument("peer_address", type=arguments.text)
-@shared_options
 def add(name: str, peer_address: str) -> None:
     """Adds a member as a learner, which does not vote yet.
 
@@ -96,7 +92,6 @@ def add(name: str, peer_address: str) -> None:
 @member.command("replace", short_help="Replaces a member that lost its data.")
 @click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.argument("peer_address", type=arguments.text, required=False)
-@shared_options
 def replace(member: str, peer_address: str | None) -> None:
     """Removes a member that lost its data, and adds a learner (a non-voting member) with the same name.
 
@@ -155,7 +150,6 @@ def show_added(what: str, added: Member, before_secret: str) -> None:
 @click.option(
     "--wait", is_flag=True, help="Wait until the learner has caught up, for at most --timeout."
 )
-@shared_options
 def promote(member: str, wait: bool) -> None:
     """Makes a learner a voter. Fails if the learner has not caught up with the log.
 
@@ -172,7 +166,6 @@ def promote(member: str, wait: bool) -> None:
     is_flag=True,
     help="Remove the member even if too few of the remaining voters are reachable to form a majority.",
 )
-@shared_options
 def remove(member: str, force: bool) -> None:
     """Removes a member permanently; its node stops. Exits with 3 if there is no such member."""
     with _naming_members() as client:
@@ -185,7 +178,6 @@ def remove(member: str, force: bool) -> None:
 )
 @click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.argument("peer_address", type=arguments.text)
-@shared_options
 def update_address(member: str, peer_address: str) -> None:
     """Changes the address (host:port) where MEMBER listens for other members."""
     with _naming_members() as client:
@@ -201,7 +193,6 @@ def show_change(what: str, one: Member) -> None:
 
 @click.command("move-leader")
 @click.argument("target", required=False, type=arguments.text, shell_complete=completion.members)
-@shared_options
 def move_leader(target: str | None) -> None:
     """Transfers the leadership to another member. TARGET defaults to the voter with the most complete log.
 
@@ -222,7 +213,6 @@ def upgrade() -> None:
 
 
 @upgrade.command("finalize")
-@shared_options
 def finalize() -> None:
     """Switches the cluster to the newest data format. No node can go back to an earlier release afterwards.
 
@@ -263,7 +253,6 @@ def snapshot() -> None:
 
 @snapshot.command("save", short_help="Saves the state of the cluster to a file.")
 @click.argument("file", type=click.Path(dir_okay=False))
-@shared_options
 def save(file: str) -> None:
     """Saves a snapshot of the cluster to FILE. The snapshot includes all writes completed before this command.
 

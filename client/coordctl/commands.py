@@ -10,7 +10,7 @@ from click.shell_completion import add_completion_class
 from coordctl.completion import Bash
 from coordctl.connection_help import list_names, listed_names
 from coordctl.effects import READING
-from coordctl.options import ErrorExits, prefer_own, shared_options
+from coordctl.options import ErrorExits, share_options, shared_options
 from coordinator_client._version import __version__
 from coordinator_common.command_help import GroupByTask
 from coordinator_common.command_hints import GroupWithHints
@@ -120,7 +120,7 @@ class _Commands(UserDict[str, Any]):
             command = _load(place)
             for part in PARTS.get(name, ()):
                 command.add_command(_load(part))
-            prefer_own(command)
+            share_options(root, command)
             list_names(command)
             self.data[name] = command
         return self.data[name]

@@ -6,7 +6,7 @@ import click
 
 from coordctl import arguments
 from coordctl.connection_help import ExplainingGroup
-from coordctl.options import complete_context, given_options, printer, shared_options, warn
+from coordctl.options import complete_context, given_options, printer, warn
 from coordinator_client._model.calls import parse_urls
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.contexts import (
@@ -31,7 +31,6 @@ def context() -> None:
 
 @context.command("set", short_help="Creates or changes a context.")
 @click.argument("name", type=arguments.text, shell_complete=complete_context)
-@shared_options
 def set_context(name: str) -> None:
     """Saves the given connection options, such as --endpoints, in the new or existing context NAME.
 
@@ -64,7 +63,6 @@ def set_context(name: str) -> None:
 
 @context.command("use", short_help="Chooses the default context.")
 @click.argument("name", type=arguments.text, required=False, shell_complete=complete_context)
-@shared_options
 def use(name: str | None) -> None:
     """Makes NAME the default context, for commands that are given no endpoints. Without NAME, clears the default.
 
@@ -83,7 +81,6 @@ def use(name: str | None) -> None:
 
 
 @context.command("list")
-@shared_options
 def list_contexts() -> None:
     """Lists the contexts (saved connection settings). The default context is marked with `*`."""
     stored, out = ContextFile(), printer()
@@ -101,7 +98,6 @@ def list_contexts() -> None:
 
 @context.command("delete")
 @click.argument("name", type=arguments.text, shell_complete=complete_context)
-@shared_options
 def delete(name: str) -> None:
     """Deletes the context NAME, but not its certificates."""
     stored = ContextFile()

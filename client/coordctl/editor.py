@@ -20,7 +20,6 @@ from coordctl.options import (
     EXIT_INTERRUPTED,
     options,
     print_error,
-    shared_options,
     warn,
 )
 from coordctl.signals import left_to_child
@@ -37,7 +36,6 @@ _LINE_END = re.compile(rb"\r?\n")
 
 @click.command(short_help="Opens the value of a key in your editor.")
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
-@shared_options
 def edit(key: bytes) -> None:
     """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes the edited value back.
 

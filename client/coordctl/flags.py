@@ -14,7 +14,7 @@ import msgspec
 from coordctl import arguments, secrets
 from coordctl.edits import report_session
 from coordctl.keys import fail_not_found
-from coordctl.options import options, print_error, shared_options
+from coordctl.options import options, print_error
 from coordctl.readable import read_readable, report_partial, rights_of
 from coordinator_client import Access, Client, KeyValue
 from coordinator_client._model.compares import Key
@@ -165,7 +165,6 @@ def show_written(
     "either was not evaluated in that time or gives all users the same value. This option needs the right to read "
     "each flag's key below /flags-evaluated/.",
 )
-@shared_options
 def list_flags(stale: float | None) -> None:
     """Lists all flags, and shows for each who gets which variant."""
     with options().connect() as client:
@@ -230,7 +229,6 @@ def describe(found: Flag, evaluated_s: float | None) -> dict[str, Any]:
 @flag.command("show")
 @click.argument("name", type=arguments.text)
 @secrets.show_secrets_option
-@shared_options
 def show(name: str) -> None:
     """Prints the definition of flag NAME."""
     document = msgspec.to_builtins(read_flag(name).definition)
@@ -243,7 +241,6 @@ def show(name: str) -> None:
 @flag.command("put", short_help="Creates a flag, or replaces its definition.")
 @click.argument("name", type=arguments.text)
 @click.argument("definition", required=False, type=arguments.text)
-@shared_options
 def put(name: str, definition: str | None) -> None:
     """Creates flag NAME, or replaces its definition. DEFINITION is JSON, or - to read it from standard input.
 
@@ -288,7 +285,6 @@ def put(name: str, definition: str | None) -> None:
 
 @flag.command("on", short_help="Switches a flag on.")
 @click.argument("name", type=arguments.text)
-@shared_options
 def on(name: str) -> None:
     """Switches flag NAME on, so that its targeting rule and its rollout apply again.
 
@@ -306,7 +302,6 @@ def on(name: str) -> None:
     help="The variant that all users get.  [default: the variant named off, or else the variant whose value is "
     "false]",
 )
-@shared_options
 def off(name: str, variant: str | None) -> None:
     """Switches flag NAME off: all users get the `off` variant, regardless of the defaults in the programs' code.
 
@@ -337,7 +332,6 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
     help="Resume the scheduled increases of the rollout's percentage after they were stopped. Only the steps to a "
     "percentage above PERCENT will run.",
 )
-@shared_options
 def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
     """Gives a variant of flag NAME to PERCENT of the users.
 
@@ -367,7 +361,6 @@ def rollout(name: str, percent: float, variant: str | None, resume: bool) -> Non
 
 @flag.command("disable", short_help="Disables a flag, so that programs use their own defaults.")
 @click.argument("name", type=arguments.text)
-@shared_options
 def disable(name: str) -> None:
     """Disables flag NAME, so that every program uses the default value in its own code.
 
@@ -382,7 +375,6 @@ def disable(name: str) -> None:
 
 @flag.command("enable")
 @click.argument("name", type=arguments.text)
-@shared_options
 def enable(name: str) -> None:
     """Enables flag NAME again after `flag disable`."""
     change(name, lambda definition: msgspec.structs.replace(definition, state=ENABLED))
@@ -400,7 +392,6 @@ def enable(name: str) -> None:
     help="An attribute of the user. VALUE is parsed as JSON, such as 17 or true, or else taken as text.",
 )
 @secrets.show_secrets_option
-@shared_options
 def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
     """Shows which value of flag NAME a user gets, and why. USER is the user's id."""
     found = read_flag(name)
@@ -428,7 +419,6 @@ def read_value(text: str) -> Any:
 
 @flag.command("delete")
 @click.argument("name", type=arguments.text)
-@shared_options
 def delete(name: str) -> None:
     """Deletes flag NAME.
 
@@ -445,7 +435,6 @@ def delete(name: str) -> None:
 @flag.command("import", short_help="Imports flags from a file in flagd's format.")
 @click.argument("file", type=click.File("rb"))
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
-@shared_options
 def import_flags(file: BinaryIO, dry_run: bool) -> None:
     """Imports the flags from FILE, which has flagd's format in JSON or YAML. Use - for standard input.
 
@@ -616,7 +605,6 @@ def report_left_out(descriptions: Iterable[str]) -> None:
 
 @flag.command("export", short_help="Prints or saves all flags in flagd's format.")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
-@shared_options
 def export(file: str) -> None:
     """Prints all flags in flagd's format, or saves them to FILE with mode 600.
 

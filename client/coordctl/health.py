@@ -16,7 +16,6 @@ from coordctl.options import (
     error_message,
     options,
     print_error,
-    shared_options,
 )
 from coordctl.survey import ENDPOINTS_CHECK, NO_ANSWER, Answer, survey
 from coordinator_client import Client, MemberStatus, errors
@@ -41,7 +40,6 @@ EXIT_UNKNOWN = 3
     is_flag=True,
     help="Also show a hash of each member's state, for comparing the members.",
 )
-@shared_options
 def status(digest: bool) -> None:
     """Shows the status of every member, and warns if the cluster has lost its quorum.
 
@@ -129,7 +127,6 @@ def answer_row(answer: Answer) -> tuple[object, ...]:
 
 
 @click.command()
-@shared_options
 def doctor() -> None:
     """Checks the cluster, and says what to do about each problem. Works even if the cluster has no leader.
 

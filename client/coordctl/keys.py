@@ -18,7 +18,6 @@ from coordctl.options import (
     connection_words,
     options,
     print_error,
-    shared_options,
 )
 from coordctl.signals import closing_on_interrupt, postponing_interrupt
 from coordctl.transaction import TransactionError, parse
@@ -118,7 +117,6 @@ def show_kvs(
     "/jobs/b-, get their numbers from the same counter.",
 )
 @click.option("--prev", is_flag=True, help="Also print the previous value.")
-@shared_options
 def put(
     key: bytes,
     value: bytes | None,
@@ -186,7 +184,6 @@ def show_put(result: PutResult) -> None:
 @click.option("--keys-only", is_flag=True, help="Print only keys, without their values.")
 @click.option("--no-newline", is_flag=True, help="Print no newline after the value.")
 @secrets.show_secrets_option
-@shared_options
 def get(
     key: bytes,
     prefix: bool,
@@ -336,7 +333,6 @@ def fail_not_found(message: str) -> None:
 @click.argument("path", type=arguments.key, default=b"/", shell_complete=completion.keys)
 @_revision
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
-@shared_options
 def ls(path: bytes, revision: int, local: bool) -> None:
     """Lists the names of the children of a path, one per line."""
     with options().connect() as client:
@@ -459,7 +455,6 @@ class _DeletedKey(EmptyWith):
 )
 @wide_prefixes.yes_option
 @lock_guard.break_locks_option
-@shared_options
 def delete(
     key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool, break_locks: bool
 ) -> None:
@@ -574,7 +569,6 @@ def show_undo(
 )
 @click.option("--author", is_flag=True, help="Also print who made each change, and when.")
 @secrets.show_secrets_option
-@shared_options
 def watch(
     key: bytes,
     prefix: bool,
@@ -627,7 +621,6 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
 @secrets.show_secrets_option
-@shared_options
 def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
     """Prints who changed a key, when, and to what, newest first. Exits with 3 if the key has no history.
 
@@ -659,7 +652,6 @@ def history_row(version: KeyVersion) -> tuple[object, ...]:
 @click.argument("file", type=click.File("rb"), default="-")
 @wide_prefixes.yes_option
 @secrets.show_secrets_option
-@shared_options
 def txn(file: BinaryIO, yes: bool) -> None:
     """Runs a transaction.
 

@@ -6,7 +6,7 @@ import click
 
 from coordctl import arguments, secrets
 from coordctl.http_api import HttpApi
-from coordctl.options import options, print_error, shared_options, warn
+from coordctl.options import options, print_error, warn
 from coordctl.output import Json, Row
 from coordctl.readable import report_partial, rights_of
 from coordinator_client import Access
@@ -21,7 +21,6 @@ COLUMNS = ("name", "kind", "role", "session", "user", "written", "value")
 @click.command(short_help="Shows who holds locks or leads elections, and who waits.")
 @click.argument("text", type=arguments.text, default="")
 @secrets.show_secrets_option
-@shared_options
 def locks(text: str) -> None:
     """Lists locks, semaphores and elections, each with its holders and then its waiters in their order.
 

@@ -16,7 +16,6 @@ from coordctl.options import (
     EXIT_UNAVAILABLE,
     options,
     print_error,
-    shared_options,
     warn,
 )
 from coordctl.processes.child import KILL_AFTER_S, Child, require_unix
@@ -91,7 +90,6 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     "This option needs Linux.",
 )
 @click.argument("command", type=MayBeEmpty(), nargs=-1, required=True, metavar="-- COMMAND…")
-@shared_options
 def lock(
     name: str,
     wait_s: float | None,

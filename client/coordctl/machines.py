@@ -7,7 +7,7 @@ import click
 
 from coordctl import arguments
 from coordctl.calls import ask
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options
+from coordctl.options import EXIT_FAILED, options, print_error
 from coordctl.service_names import ServiceNames, service_names
 from coordinator_client._model import calls
 from coordinator_client.pb import registry_pb2
@@ -28,7 +28,6 @@ def machine() -> None:
 
 
 @machine.command("list")
-@shared_options
 def list_machines() -> None:
     """Lists the machines that have service instances or are drained."""
     request, found = registry_pb2.MachineListRequest(), list[registry_pb2.Machine]()
@@ -58,7 +57,6 @@ def machine_json(found: registry_pb2.Machine) -> dict[str, Any]:
 
 @machine.command()
 @click.argument("name", type=arguments.text, metavar="MACHINE")
-@shared_options
 def show(name: str) -> None:
     """Lists the instances on MACHINE, given by its address or name. Exits with 3 if it is not listed."""
     if not name:
@@ -97,7 +95,6 @@ def show(name: str) -> None:
     help="Report success if all instances that you may see were changed. Without this option, the command exits with "
     "1 unless you may see all services, because it might have missed instances on MACHINE.",
 )
-@shared_options
 def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
     """Drains all service instances on MACHINE until --off.
 

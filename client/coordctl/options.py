@@ -410,17 +410,19 @@ def shared_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     return command
 
 
-def prefer_own(command: click.Command) -> None:
-    """Removes each shared option whose name the command uses for an option of its own.
+def share_options(program: click.Group, command: click.Command) -> None:
+    """Gives the program's shared options to a command, or to all commands below a group.
 
-    The shared option can still be given before the command's name.
+    A command keeps an option of its own with the same name. The shared one can still be given before the command.
     """
-    own = {name for each in command.params if each.callback is not _remember for name in each.opts}
-    command.params = [
-        each
-        for each in command.params
-        if each.callback is not _remember or own.isdisjoint(each.opts)
-    ]
+    if isinstance(command, click.Group):
+        for each in command.commands.values():
+            share_options(program, each)
+        return
+    own = [each for each in command.params if each.callback is not _remember]
+    names = {name for each in own for name in each.opts}
+    shared = (each for each in program.params if each.callback is _remember)
+    command.params = own + [each for each in shared if names.isdisjoint(each.opts)]
 
 
 class ErrorExits(click.Group):

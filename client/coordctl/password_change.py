@@ -6,7 +6,7 @@ from typing import BinaryIO
 import click
 
 from coordctl import arguments
-from coordctl.options import options, shared_options, warn
+from coordctl.options import options, warn
 from coordctl.passwords import password_file, read_password
 from coordinator_client import Client, errors
 from coordinator_client._transport.credentials import StoredTokens
@@ -21,7 +21,6 @@ from coordinator_client._transport.credentials import StoredTokens
     metavar="FILE",
     help="Read your old password from this file.  [default: the password of this command's login, or ask for it]",
 )
-@shared_options
 def change_password(
     name: str | None, password_file: BinaryIO | None, old_password_file: BinaryIO | None
 ) -> None:

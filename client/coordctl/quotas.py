@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from coordctl import arguments, output
-from coordctl.options import error_message, options, print_error, shared_options
+from coordctl.options import error_message, options, print_error
 from coordinator_client import Client, Quota, Usage, errors
 from coordinator_common.sizes import size_text
 
@@ -104,7 +104,6 @@ def quota() -> None:
     metavar="N",
     help="The maximum number of the user's writes per second through each node.",
 )
-@shared_options
 def set_quota(kind: str, name: bytes, **given: int | str | None) -> None:
     """Sets limits for a prefix or a user. Limits that you omit are unchanged; the value `none` removes a limit."""
     prefix, user = owner_of(kind, name)
@@ -128,7 +127,6 @@ def set_quota(kind: str, name: bytes, **given: int | str | None) -> None:
 
 @quota.command("delete")
 @named
-@shared_options
 def delete_quota(kind: str, name: bytes) -> None:
     """Deletes the quota of a prefix or a user. Exits with 3 if there is none."""
     prefix, user = owner_of(kind, name)
@@ -140,7 +138,6 @@ def delete_quota(kind: str, name: bytes) -> None:
 
 
 @quota.command("list", short_help="Lists the quotas and their use.")
-@shared_options
 def list_quotas() -> None:
     """Lists the quotas and their current usage.
 
@@ -188,7 +185,6 @@ def cell(resource: str, amount: int | None) -> int | str | None:
     show_default=True,
     help="The number of users to show. 0 shows all users.",
 )
-@shared_options
 def top(sort: str, limit: int) -> None:
     """Shows each user's resource usage across all nodes.
 

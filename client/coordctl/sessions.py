@@ -11,7 +11,6 @@ from coordctl.options import (
     LOCAL_HELP,
     options,
     print_error,
-    shared_options,
 )
 from coordctl.readable import lacks_root, report_partial
 from coordctl.service_names import ServiceNames, service_names
@@ -59,7 +58,6 @@ def session() -> None:
     is_flag=True,
     help="Keep the session alive until coordctl is interrupted, then close it.",
 )
-@shared_options
 def open_session(ttl: float, grace: float | None, metadata: dict[str, str], keep: bool) -> None:
     """Opens a session and prints its id. Without --keep, the session expires after --ttl seconds."""
     validation.wait(ttl, "--ttl")
@@ -86,7 +84,6 @@ def show_opened(opened: Session) -> None:
 @session.command("list")
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @secrets.show_secrets_option
-@shared_options
 def list_sessions(local: bool) -> None:
     """Lists the open sessions. If authentication is on, users without the role root see only their own."""
     with options().connect() as client:
@@ -110,7 +107,6 @@ def session_row(record: SessionRecord, names: ServiceNames) -> tuple[object, ...
 
 @session.command("close")
 @click.argument("id", type=arguments.session_id)
-@shared_options
 def close_session(id: int) -> None:
     """Ends a session and deletes its keys. Exits with 3 if there is no such session."""
     with options().connect() as client:

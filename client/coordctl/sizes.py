@@ -8,7 +8,7 @@ import click
 
 from coordctl import arguments, completion, output
 from coordctl.calls import ask
-from coordctl.options import LOCAL_HELP, options, shared_options
+from coordctl.options import LOCAL_HELP, options
 from coordinator_client import Client, errors
 from coordinator_client._model import calls
 from coordinator_client.pb.kv_pb2 import PrefixSize, SizesRequest, SizesResponse
@@ -82,7 +82,6 @@ class Measurement:
     help="Print at most this many prefixes. 0 means no limit.",
 )
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
-@shared_options
 def du(prefix: bytes, depth: int, limit: int, local: bool) -> None:
     """Shows the number of keys and bytes below each prefix, with the most bytes first.
 

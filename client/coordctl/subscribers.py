@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from coordctl import arguments, completion
 from coordctl.calls import ask
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordctl.options import EXIT_FAILED, options, print_error, warn
 from coordctl.service_names import ServiceNames, service_names
 from coordinator_client import Client
 from coordinator_client._model.calls import method_of
@@ -21,7 +21,6 @@ DEPENDENCIES = method_of(pb.DependenciesRequest, pb.DependenciesResponse)
 
 @click.command(short_help="Shows who uses a service.")
 @click.argument("service", required=False, type=arguments.text, shell_complete=completion.services)
-@shared_options
 def subscribers(service: str | None) -> None:
     """Shows who uses SERVICE: the programs that watch it or looked it up lately, on all nodes.
 

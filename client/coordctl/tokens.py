@@ -6,7 +6,7 @@ import click
 
 from coordctl import arguments, output
 from coordctl.accounts import report
-from coordctl.options import options, shared_options
+from coordctl.options import options
 from coordctl.passwords import read_password
 from coordinator_client import ApiToken
 from coordinator_common.empty_arguments import MayBeEmpty
@@ -31,7 +31,6 @@ def token() -> None:
     help="Read the token's secret from this file instead of generating it. This lets programs keep a secret that "
     "they already use. Use - for standard input.",
 )
-@shared_options
 def create_token(name: str, description: str, secret_file: BinaryIO | None) -> None:
     """Creates a token that acts as a user, and prints its secret, which can't be shown again."""
     secret = None if secret_file is None else read_password(secret_file, "Secret")
@@ -41,7 +40,6 @@ def create_token(name: str, description: str, secret_file: BinaryIO | None) -> N
 
 
 @token.command("list")
-@shared_options
 def list_tokens() -> None:
     """Lists all tokens, without their secrets."""
     with options().connect() as client:
@@ -52,7 +50,6 @@ def list_tokens() -> None:
 
 @token.command("revoke")
 @click.argument("id", type=arguments.text)
-@shared_options
 def revoke_token(id: str) -> None:
     """Revokes a token by the id that `token list` shows. Pending requests that use the token are ended."""
     with options().connect() as client:

@@ -3,7 +3,7 @@
 import click
 
 from coordctl import arguments, output, secrets
-from coordctl.options import EXIT_FAILED, connection_suffix, options, print_error, shared_options
+from coordctl.options import EXIT_FAILED, connection_suffix, options, print_error
 from coordctl.wide_prefixes import confirm_cut, yes_option
 from coordinator_client import Webhook, WebhookDelivery
 from coordinator_common.empty_arguments import EmptyWith
@@ -41,7 +41,6 @@ def webhook() -> None:
 )
 @yes_option
 @secrets.show_secrets_option
-@shared_options
 def add(
     url: str,
     prefix: bytes | None,
@@ -72,7 +71,6 @@ def add(
 
 @webhook.command("list")
 @secrets.show_secrets_option
-@shared_options
 def list_webhooks() -> None:
     """Lists webhooks, each with its state and its last delivery."""
     with options().connect() as client:
@@ -85,7 +83,6 @@ def list_webhooks() -> None:
 @webhook.command("show")
 @with_id
 @secrets.show_secrets_option
-@shared_options
 def show(id: str) -> None:
     """Shows a webhook with its last deliveries, newest first."""
     with options().connect() as client:
@@ -119,7 +116,6 @@ def show(id: str) -> None:
 @webhook.command("pause")
 @with_id
 @secrets.show_secrets_option
-@shared_options
 def pause(id: str) -> None:
     """Pauses a webhook's deliveries.
 
@@ -131,7 +127,6 @@ def pause(id: str) -> None:
 @webhook.command("resume")
 @with_id
 @secrets.show_secrets_option
-@shared_options
 def resume(id: str) -> None:
     """Resumes a webhook's deliveries where they stopped. A failing webhook retries at once."""
     change(id, "resumed", paused=False)
@@ -141,7 +136,6 @@ def resume(id: str) -> None:
 @with_id
 @with_url
 @secrets.show_secrets_option
-@shared_options
 def move(id: str, url: str) -> None:
     """Changes a webhook's URL.
 
@@ -153,7 +147,6 @@ def move(id: str, url: str) -> None:
 
 @webhook.command("test")
 @with_id
-@shared_options
 def send_test(id: str) -> None:
     """Sends a signed test request to a webhook's URL.
 
@@ -174,7 +167,6 @@ def send_test(id: str) -> None:
 
 @webhook.command("remove")
 @with_id
-@shared_options
 def remove(id: str) -> None:
     """Deletes a webhook. Exits with 3 if there is no such webhook."""
     with options().connect() as client:

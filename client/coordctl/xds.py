@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from coordctl import arguments
-from coordctl.options import options, shared_options, warn
+from coordctl.options import options, warn
 from coordinator_client._model.calls import parse_urls
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.addresses import host_in, split_port
@@ -43,7 +43,6 @@ def xds() -> None:
     type=arguments.text,
     help="The zone in which the program runs. The program prefers instances in that zone.",
 )
-@shared_options
 def bootstrap(server: str | None, zone: str | None) -> None:
     """Prints the bootstrap file that tells gRPC programs how to reach this cluster.
 

@@ -17,7 +17,6 @@ from coordctl.options import (
     error_message,
     options,
     print_error,
-    shared_options,
     warn,
 )
 from coordctl.permissions import layout_of, settings_of
@@ -36,7 +35,6 @@ def access() -> None:
 
 
 @access.command(short_help="Prints the roles, users and quotas as a file.")
-@shared_options
 def export() -> None:
     """Prints the roles, users, single sign-on and quotas as a file for `access apply`. It contains no secrets."""
     with options().connect() as client:
@@ -64,7 +62,6 @@ def export() -> None:
     "with their roles. FILE must then have all sections.",
 )
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
-@shared_options
 def apply(file: BinaryIO, prune: bool, dry_run: bool) -> None:
     """Gives each role, user and quota in FILE exactly what FILE says, and prints the changes. `-` is standard input.
 

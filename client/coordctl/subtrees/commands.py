@@ -17,7 +17,6 @@ from coordctl.options import (
     connection_words,
     given_options,
     options,
-    shared_options,
 )
 from coordctl.subtrees.comparison import differences, paired
 from coordctl.subtrees.report import Report
@@ -181,7 +180,6 @@ def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
 @click.option(
     "--csv", "as_csv", is_flag=True, help="Write CSV for spreadsheets instead of JSON lines."
 )
-@shared_options
 def export(
     prefix: bytes, file: str, revision: int, from_file: str | None, to: bytes | None, as_csv: bool
 ) -> None:
@@ -261,7 +259,6 @@ def _written(name: str) -> Iterator[BinaryIO]:
 @_whole_prefix
 @yes_option
 @_dry_run
-@shared_options
 def import_keys(
     file: str,
     prefix: bytes | None,
@@ -320,7 +317,6 @@ def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None
 @_whole_prefix
 @yes_option
 @_dry_run
-@shared_options
 def cp(
     old: bytes,
     new: bytes,
@@ -369,7 +365,6 @@ def cp(
 @_overwrite
 @yes_option
 @_dry_run
-@shared_options
 def mv(
     old: bytes,
     new: bytes,
@@ -424,7 +419,6 @@ def mv(
 )
 @_to_context
 @_to_endpoints
-@shared_options
 def diff(
     old: bytes,
     new: bytes | None,

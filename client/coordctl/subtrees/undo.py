@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from coordctl import arguments, completion, output
-from coordctl.options import connection_words, options, shared_options
+from coordctl.options import connection_words, options
 from coordctl.subtrees import mover
 from coordctl.subtrees.mover import Change, Mover, Result
 from coordctl.subtrees.plan import Plan, spooling
@@ -42,7 +42,6 @@ HINTED_REVISIONS_MAX = 20
 )
 @click.option("--dry-run", is_flag=True, help="Change nothing, and print what would change.")
 @yes_option
-@shared_options
 def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool, yes: bool) -> None:
     """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
