@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from coordctl import arguments, device_login, output
-from coordctl.options import options, warn
+from coordctl.options import connected, options, warn
 from coordctl.password_change import change_password
 from coordctl.passwords import password_file, read_password, read_secret
 from coordctl.permissions import (
@@ -77,8 +77,7 @@ def login(name: str | None, password_file: BinaryIO | None, jwt_file: BinaryIO |
         if name or password_file:
             raise click.UsageError("--jwt-file takes neither a user's name nor a password")
         jwt = read_secret(jwt_file, "JWT").strip()
-        with options().connect() as client:
-            return _keep(client.issue_job_token(jwt))
+        return _keep(connected().issue_job_token(jwt))
     given, password = options().credentials
     name = name or given or os.environ.get(USER_VARIABLE)
     if not name:
@@ -169,16 +168,14 @@ def _hidden_from_dns(client: Client) -> list[str]:
 @auth.command("disable")
 def disable_auth() -> None:
     """Turns authentication off: every client may do everything."""
-    with options().connect() as client:
-        client.disable_auth()
+    connected().disable_auth()
     report("authentication is off", enabled=False)
 
 
 @auth.command("status")
 def auth_status() -> None:
     """Shows whether authentication is on, and who you are."""
-    with options().connect() as client:
-        status = client.auth_status()
+    status = connected().auth_status()
     who = f"you are {status.user}" if status.user else "you are not logged in"
     roles = f", with the roles {', '.join(status.roles)}" if status.roles else ""
     report(
@@ -243,8 +240,7 @@ def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> No
     password = (
         None if no_password else read_password(password_file, f"New password of {name}", new=True)
     )
-    with options().connect() as client:
-        client.add_user(name, password)
+    connected().add_user(name, password)
     report(f"added user {name}", user=name)
 
 
@@ -280,8 +276,7 @@ user.add_command(change_password)
 @user.command("list")
 def list_users() -> None:
     """Lists the names of all users."""
-    with options().connect() as client:
-        found = client.users()
+    found = connected().users()
     show_names("users", found)
 
 
@@ -289,8 +284,7 @@ def list_users() -> None:
 @click.argument("name", type=arguments.text)
 def get_user(name: str) -> None:
     """Shows the roles of a user."""
-    with options().connect() as client:
-        found = client.get_user(name)
+    found = connected().get_user(name)
     roles = ", ".join(found.roles) or "none"
     kind = "" if found.has_password else "  (no password, only a certificate)"
     if is_signed_on(name):
@@ -308,8 +302,7 @@ def get_user(name: str) -> None:
 @click.argument("role", type=arguments.text)
 def grant_role(name: str, role: str) -> None:
     """Gives a role to a user."""
-    with options().connect() as client:
-        client.grant_role(name, role)
+    connected().grant_role(name, role)
     report(f"{name} has the role {role}", user=name, role=role)
 
 
@@ -318,8 +311,7 @@ def grant_role(name: str, role: str) -> None:
 @click.argument("role", type=arguments.text)
 def revoke_role(name: str, role: str) -> None:
     """Revokes a role from a user."""
-    with options().connect() as client:
-        client.revoke_role(name, role)
+    connected().revoke_role(name, role)
     report(f"{name} no longer has the role {role}", user=name, role=role)
 
 
@@ -335,8 +327,7 @@ def role() -> None:
 @click.argument("name", type=arguments.text)
 def add_role(name: str) -> None:
     """Adds a role without permissions."""
-    with options().connect() as client:
-        client.add_role(name)
+    connected().add_role(name)
     report(f"added role {name}", role=name)
 
 
@@ -344,16 +335,14 @@ def add_role(name: str) -> None:
 @click.argument("name", type=arguments.text)
 def delete_role(name: str) -> None:
     """Deletes a role, and revokes it from all users."""
-    with options().connect() as client:
-        client.delete_role(name)
+    connected().delete_role(name)
     report(f"deleted role {name}", role=name)
 
 
 @role.command("list")
 def list_roles() -> None:
     """Lists the names of all roles."""
-    with options().connect() as client:
-        found = client.roles()
+    found = connected().roles()
     show_names("roles", found)
 
 

@@ -152,8 +152,7 @@ def problems_json(logs: list[Log]) -> dict[str, Any]:
 
 def time_text(time_ms: int) -> str:
     """Formats milliseconds since 1970 as an ISO 8601 time in UTC."""
-    time = datetime(1970, 1, 1) + timedelta(milliseconds=time_ms)
-    return time.isoformat(timespec="milliseconds") + "Z"
+    return output.time(datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms))
 
 
 def entry_json(found: Found) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import click
 
 from coordctl import arguments
 from coordctl.accounts import report
-from coordctl.options import EXIT_FAILED, options, print_error
+from coordctl.options import EXIT_FAILED, connected, options, print_error
 from coordctl.survey import examined_members
 from coordinator_client import Client, KeyValue, errors
 from coordinator_common import validation
@@ -95,8 +95,7 @@ def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> No
 @cert.command("list")
 def list_revoked() -> None:
     """Lists the certificates that `cert revoke` has revoked."""
-    with options().connect() as client:
-        kvs = _stored(client)
+    kvs = _stored(connected())
     found = [
         {"id": id, "name": str((validation.json_object(kv.value) or {}).get("name", ""))}
         for kv in kvs

@@ -1,11 +1,12 @@
 """Commands on channels: publish, subscribe, channels."""
 
 import sys
+from itertools import islice
 
 import click
 
 from coordctl import arguments, output
-from coordctl.options import options
+from coordctl.options import connected, options, print_error
 from coordctl.signals import closing_on_interrupt
 from coordinator_client import ChannelMessage
 from coordinator_common.empty_arguments import MayBeEmpty
@@ -20,8 +21,7 @@ def publish(channel: bytes, message: bytes | None) -> None:
     If MESSAGE is missing or -, it is read from standard input.
     """
     content = sys.stdin.buffer.read() if message is None or message == b"-" else message
-    with options().connect() as client:
-        receivers = client.publish(channel, content)
+    receivers = connected().publish(channel, content)
     options().printer.result({"receivers": receivers}, f"delivered to {receivers}")
 
 
@@ -45,30 +45,19 @@ def subscribe(channels: tuple[bytes, ...], patterns: tuple[bytes, ...], count: i
         closing_on_interrupt(client.close),
     ):
         reported = 0
-        for number, message in enumerate(messages, 1):
+        for message in islice(messages, count):
             if reported < messages.interruptions:
                 reported = messages.interruptions
-                click.echo(
-                    "coordctl: the subscription was interrupted, so messages may be missing",
-                    err=True,
-                )
+                print_error("the subscription was interrupted, so messages may be missing")
             show_message(message)
-            if number == count:
-                return
 
 
 def show_message(message: ChannelMessage) -> None:
-    printer = options().printer
-    if not printer.as_json:
-        printer.line(f"{output.key(message.channel)}  {output.text(message.value)}")
-        return
-    pattern = {} if message.pattern is None else output.field("pattern", message.pattern)
-    printer.json(
-        {
-            **output.field("channel", message.channel),
-            **output.field("value", message.value),
-            **pattern,
-        }
+    document = output.field("channel", message.channel) | output.field("value", message.value)
+    if message.pattern is not None:
+        document |= output.field("pattern", message.pattern)
+    options().printer.result(
+        document, f"{output.key(message.channel)}  {output.text(message.value)}"
     )
 
 
@@ -82,8 +71,7 @@ def list_channels(pattern: bytes | None) -> None:
     A channel without subscribers is listed until the moving average of its message rate falls below 0.02 a second. With
     a PATTERN, such as 'news.*', the command lists only the matching channels.
     """
-    with options().connect() as client:
-        found = client.channels(pattern)
+    found = connected().channels(pattern)
     items = (
         {
             **output.field("name", each.name),

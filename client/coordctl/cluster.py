@@ -11,8 +11,9 @@ import click
 from coordctl import arguments, completion, output
 from coordctl.key_hints import TIMEOUT_S
 from coordctl.options import (
-    EXIT_FAILED,
+    connected,
     connection_suffix,
+    fail,
     options,
     print_error,
     warn,
@@ -44,8 +45,7 @@ def list_members() -> None:
 
 
 def show_members() -> None:
-    with options().connect() as client:
-        found = client.members(lag=True)
+    found = connected().members(lag=True)
     printer = options().printer
     if printer.as_json:
         printer.json({"members": [output.member_json(one) for one in found]})
@@ -84,9 +84,8 @@ def add(name: str, peer_address: str) -> None:
     PEER_ADDRESS (host:port) is where the new member listens for other members. After this command, start the new node
     with `coordinator serve --join`. Once the node has caught up with the log, make it a voter with `member promote`.
     """
-    with options().connect() as client:
-        added = client.add_member(name, peer_address)
-    show_added("added", added, "start its node with")
+    added = connected().add_member(name, peer_address)
+    show_change("added", added, "start its node with")
 
 
 @member.command("replace", short_help="Replaces a member that lost its data.")
@@ -131,18 +130,7 @@ def replace(member: str, peer_address: str | None) -> None:
                 f"{old.name} is removed; go on with `coordctl member add {old.name} {address}{connection_suffix()}`"
             )
             raise
-    show_added("replaced", added, "if the nodes ask for no client certificates, its node needs")
-
-
-def show_added(what: str, added: Member, before_secret: str) -> None:
-    printer = options().printer
-    if printer.as_json:
-        secret = {"join_secret": added.join_secret} if added.join_secret else {}
-        printer.json({"member": output.member_json(added), **secret})
-    else:
-        show_change(what, added)
-        if added.join_secret:
-            printer.line(f"{before_secret} --join-secret {added.join_secret}")
+    show_change("replaced", added, "if the nodes ask for no client certificates, its node needs")
 
 
 @member.command("promote")
@@ -184,11 +172,14 @@ def update_address(member: str, peer_address: str) -> None:
         show_change("updated", client.update_member_address(member, peer_address))
 
 
-def show_change(what: str, one: Member) -> None:
-    options().printer.result(
-        {"member": output.member_json(one)},
-        f"{what} {one.name}  id {one.id}  peer {one.peer_address}",
-    )
+def show_change(what: str, one: Member, before_secret: str = "") -> None:
+    """Prints a member. `before_secret` introduces the join secret, which only a new member has."""
+    document: output.Json = {"member": output.member_json(one)}
+    lines = [f"{what} {one.name}  id {one.id}  peer {one.peer_address}"]
+    if one.join_secret:
+        document["join_secret"] = one.join_secret
+        lines.append(f"{before_secret} --join-secret {one.join_secret}")
+    options().printer.result(document, *lines)
 
 
 @click.command("move-leader")
@@ -231,11 +222,10 @@ def finalize() -> None:
     known = {name: each.format_max for name, each in vitals.items()}
     if (newest := max(known.values(), default=0)) > format:
         older = ", ".join(name for name in sorted(known) if known[name] < newest)
-        print_error(
+        fail(
             f"the cluster keeps format {format}, because not all members know format {newest}: upgrade "
             f"{older or 'the others'}, then finalize the upgrade"
         )
-        click.get_current_context().exit(EXIT_FAILED)
     options().printer.result({"format": format}, f"the cluster uses format {format}")
     if has_logins and any(each.format < NEW_SECRET_FORMAT <= format for each in vitals.values()):
         warn("all stored logins have ended: if you use one, repeat `coordctl login`")
@@ -277,10 +267,7 @@ def save(file: str) -> None:
             if isinstance(error, TimeoutError):
                 raise
             why = f"can't write {file}: {error.strerror}"
-            print_error(
-                why if file else "FILE is empty: name the file to write, such as backup.snap"
-            )
-            click.get_current_context().exit(EXIT_FAILED)
+            fail(why if file else "FILE is empty: name the file to write, such as backup.snap")
     options().printer.result(
         dataclasses.asdict(saved),
         f"saved {saved.path}  revision {saved.revision}  index {saved.index}  term {saved.term}  "

@@ -15,7 +15,7 @@ import click
 from coordctl import arguments, completion, output, value_checks
 from coordctl.config_files.stored import read_entries
 from coordctl.flag_notices import warn_of_kept
-from coordctl.keys import show_put
+from coordctl.keys import put_line
 from coordctl.options import (
     EXIT_INTERRUPTED,
     options,
@@ -73,14 +73,11 @@ def edit(key: bytes) -> None:
             # The write has succeeded, so ignore errors here, such as a missing right to read related keys.
             with contextlib.suppress(errors.CoordinatorError):
                 _warn_of_effects(client, old, value, result.revision)
-    printer = options().printer
-    if printer.as_json:
-        revision = old.mod_revision if result is None else result.revision
-        printer.json({**output.field("key", key), "revision": revision, "changed": bool(result)})
-    elif result is None:
-        printer.line(f"{output.key(key)}  not changed")
-    else:
-        show_put(result)
+    revision = old.mod_revision if result is None else result.revision
+    options().printer.result(
+        {**output.field("key", key), "revision": revision, "changed": bool(result)},
+        f"{output.key(key)}  not changed" if result is None else put_line(result),
+    )
 
 
 def _file_name(key: bytes) -> str:

@@ -7,12 +7,11 @@ change the value does not expect that.
 import contextlib
 from collections.abc import Iterator
 
-import click
 from msgspec.structs import replace
 
 from coordctl import output
 from coordctl.flag_notices import warn_of_kept
-from coordctl.options import EXIT_FAILED, print_error, warn
+from coordctl.options import fail, print_error, warn
 from coordinator_client import (
     Client,
     Key,
@@ -64,8 +63,7 @@ def put_keeping_session(
             (written,) = done.responses
             assert isinstance(written, PutResult)
             return written
-    print_error("others keep changing the key; try again")
-    click.get_current_context().exit(EXIT_FAILED)
+    fail("others keep changing the key; try again")
 
 
 def report_session(name: bytes, session: int | None) -> None:

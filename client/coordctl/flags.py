@@ -14,7 +14,7 @@ import msgspec
 from coordctl import arguments, secrets
 from coordctl.edits import report_session
 from coordctl.keys import fail_not_found
-from coordctl.options import options, print_error
+from coordctl.options import connected, options, print_error
 from coordctl.readable import read_readable, report_partial, rights_of
 from coordinator_client import Access, Client, KeyValue
 from coordinator_client._model.compares import Key
@@ -98,8 +98,7 @@ def read_flags(client: Client) -> FlagTable[KeyValue]:
 
 def read_flag(name: str) -> Flag:
     """Reads a feature flag from the cluster. Raises NotFound if it does not exist."""
-    with options().connect() as client:
-        table, _ = find_flag(client, name)
+    table, _ = find_flag(connected(), name)
     report_fault(name, table.faults.get(name))
     return table.flags[name]
 
@@ -111,8 +110,7 @@ def report_fault(name: str, fault: str | None) -> None:
 
 def change(name: str, edit: Callable[[Definition], Definition]) -> None:
     """Edits a flag's definition, without switching the flag on or off."""
-    with options().connect() as client:
-        edited = edit_flag(client, name, edit)
+    edited = edit_flag(connected(), name, edit)
     off = edited.after.state == ENABLED and switched_off(edited.after) is not None
     show_edited(name, edited, stays_off=off)
 
@@ -136,7 +134,6 @@ def show_written(
     `gets` and `reduced` both describe which variants users get now. Pass `gets` after switching the flag on or off.
     Pass `reduced` if a new definition has taken the `on` variant away from some users.
     """
-    printer = options().printer
     details = {
         "stopped": kept.stopped,
         "switched_off": kept.stays_off,
@@ -145,15 +142,12 @@ def show_written(
         "kept": kept.notices(name),
     }
     document = {"flag": name, "revision": revision} | {k: v for k, v in details.items() if v}
-    printer.result(document, f"{name}  revision {revision}")
-    if printer.as_json:
-        return
+    lines = [f"{name}  revision {revision}"]
     if gets:
-        printer.line(f"users get: {gets}")
+        lines.append(f"users get: {gets}")
     if reduced and not kept.stopped:
-        printer.line(reduced_notice(name, reduced))
-    for notice in kept.notices(name):
-        printer.line(notice)
+        lines.append(reduced_notice(name, reduced))
+    options().printer.result(document, *lines, *kept.notices(name))
 
 
 @flag.command("list")
@@ -312,8 +306,7 @@ def off(name: str, variant: str | None) -> None:
 
 
 def switch(name: str, on: bool, variant: str | None = None) -> None:
-    with options().connect() as client:
-        edited = switch_flag(client, name, on, variant)
+    edited = switch_flag(connected(), name, on, variant)
     show_edited(name, edited, gets=who_gets(edited.after))
 
 
@@ -425,8 +418,7 @@ def delete(name: str) -> None:
     Programs that evaluate the flag then get the default value from their own code. Exits with 3 if there is no such
     flag.
     """
-    with options().connect() as client:
-        result = client.delete(ROOT + name)
+    result = connected().delete(ROOT + name)
     if not result.deleted:
         fail_not_found(f"there is no flag {name}")
     show_written(name, result.revision)
@@ -451,8 +443,7 @@ def import_flags(file: BinaryIO, dry_run: bool) -> None:
         found = read_flagd(file.read())
     except Fault as fault:
         raise InvalidArgument(f"{arguments.name_of(file)}: {fault}") from None
-    with options().connect() as client:
-        written = (plan_flags if dry_run else replace_flags)(client, found)
+    written = (plan_flags if dry_run else replace_flags)(connected(), found)
     report_left_out(found.left_out)
     if found.notice:
         print_error(found.notice)
@@ -612,8 +603,7 @@ def export(file: str) -> None:
     a rollout. Scheduled increases of the percentage, and gates (conditions that stop a rollout), are left out and
     listed on standard error.
     """
-    with options().connect() as client:
-        table = read_flags(client)
+    table = read_flags(connected())
     definitions = {name: table.flags[name].definition for name in sorted(table.flags)}
     content = json_text(write_flagd(definitions)).encode()
     if file == "-":

@@ -11,9 +11,10 @@ import msgspec
 from coordctl import output
 from coordctl.http_api import HttpApi
 from coordctl.options import (
-    EXIT_FAILED,
     EXIT_UNAVAILABLE,
+    connected,
     error_message,
+    fail,
     options,
     print_error,
 )
@@ -49,8 +50,7 @@ def status(digest: bool) -> None:
     the earliest expiry among the member's certificates. In JSON, `majority`
     says whether a majority of the voters is running and has a leader; it is null if no node answers.
     """
-    with options().connect() as client:
-        found = survey(client, digest=digest)
+    found = survey(connected(), digest=digest)
     statuses = [each.status for each in found.answers if isinstance(each.status, MemberStatus)]
     findings = found.diagnosis.findings if found.diagnosis else []
     printer = options().printer
@@ -74,8 +74,7 @@ def status(digest: bool) -> None:
             printer.line(f"ALARM of {', '.join(names)}: {message}", style="bold red")
     for each in findings:
         if each.check == ENDPOINTS_CHECK:
-            print_error(f"{each.problem} {each.advice}")
-            click.get_current_context().exit(EXIT_FAILED)
+            fail(f"{each.problem} {each.advice}")
     if not statuses:
         for why in failures(found.answers):
             print_error(why)
@@ -150,8 +149,7 @@ def doctor() -> None:
             if found.endpoint:
                 diagnosis = _with_stored_data(client, found.endpoint, diagnosis)
     except errors.CoordinatorError as error:
-        print_error(error_message(error, "the nodes"))
-        click.get_current_context().exit(EXIT_UNKNOWN)
+        fail(error_message(error, "the nodes"), EXIT_UNKNOWN)
     printer = options().printer
     if printer.as_json:
         printer.json(msgspec.to_builtins(diagnosis))

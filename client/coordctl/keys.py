@@ -3,6 +3,8 @@
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
 from typing import BinaryIO
 
 import click
@@ -15,7 +17,9 @@ from coordctl.flag_notices import warn_of_kept
 from coordctl.options import (
     EXIT_NOT_FOUND,
     LOCAL_HELP,
+    connected,
     connection_words,
+    fail,
     options,
     print_error,
 )
@@ -151,10 +155,7 @@ def put(
         else:
             result = client.put(key, content, session=session, sequence=sequence, prev=prev)
         warn_of_kept(client, result.key, content)
-    if options().printer.as_json:
-        options().printer.json(output.put_json(result))
-    else:
-        show_put(result)
+    options().printer.result(output.put_json(result), put_line(result))
 
 
 def show_delete(result: DeleteResult) -> None:
@@ -163,9 +164,9 @@ def show_delete(result: DeleteResult) -> None:
         show_kvs(result.prevs, cell=plain_cell)
 
 
-def show_put(result: PutResult) -> None:
+def put_line(result: PutResult) -> str:
     before = f"  was {output.text(result.prev.value)}" if result.prev else ""
-    options().printer.line(f"{output.key(result.key)}  revision {result.revision}{before}")
+    return f"{output.key(result.key)}  revision {result.revision}{before}"
 
 
 @click.command()
@@ -239,43 +240,36 @@ def show_value(kv: KeyValue, keys_only: bool, newline: bool) -> None:
         printer.raw(kv.value, newline=newline)
 
 
+@dataclass
 class Listing:
     """The keys that start with a prefix, all as of one revision, fetched page by page while they are printed."""
 
-    def __init__(
-        self,
-        client: Client,
-        prefix: bytes,
-        revision: int,
-        local: bool,
-        limit: int,
-        after: bytes,
-        keys_only: bool,
-    ) -> None:
-        self._client = client
-        self._prefix = prefix
-        self._limit = limit
-        self._local = local
-        self.keys_only = keys_only
-        self.shown = 0
-        self.last = after
-        """The last key that was fetched."""
-        self.page = self._fetch(revision, PAGE_KEYS_MIN)
-        self.count = self.page.count
-        self.revision = self.page.revision
+    client: Client
+    prefix: bytes
+    revision: int
+    local: bool
+    limit: int
+    last: bytes
+    """The last key that was fetched. At first, it is the key after which the listing begins."""
+    keys_only: bool
+    shown: int = 0
 
-    def _fetch(self, revision: int, size: int) -> RangeResult:
-        if self._limit:
-            size = min(size, self._limit - self.shown)
-        return self._client.range(
-            self._prefix,
+    def __post_init__(self) -> None:
+        self.page = self._fetch(PAGE_KEYS_MIN)
+        self.count, self.revision = self.page.count, self.page.revision
+
+    def _fetch(self, size: int) -> RangeResult:
+        if self.limit:
+            size = min(size, self.limit - self.shown)
+        return self.client.range(
+            self.prefix,
             prefix=True,
-            revision=revision,
-            min_revision=revision,
+            revision=self.revision,
+            min_revision=self.revision,
             limit=size,
             start_after=self.last,
             keys_only=self.keys_only,
-            local=self._local,
+            local=self.local,
         )
 
     @property
@@ -289,11 +283,11 @@ class Listing:
             yield from self.page.kvs
             self.shown += len(self.page.kvs)
             self.last = self.page.kvs[-1].key
-            if not self.page.more or self.shown == self._limit:
+            if not self.page.more or self.shown == self.limit:
                 return
             if sum(len(kv.value) for kv in self.page.kvs) < PAGE_SIZE_BYTES:
                 size = min(size * 4, PAGE_KEYS_MAX)
-            self.page = self._fetch(self.revision, size)
+            self.page = self._fetch(size)
 
 
 def show_listing(listing: Listing) -> None:
@@ -325,8 +319,7 @@ def show_range(found: RangeResult) -> None:
 
 
 def fail_not_found(message: str) -> None:
-    print_error(message)
-    click.get_current_context().exit(EXIT_NOT_FOUND)
+    fail(message, EXIT_NOT_FOUND)
 
 
 @click.command()
@@ -582,7 +575,6 @@ def watch(
     if key.endswith(b"/") and not prefix:
         click.echo("watching this one key: add --prefix for the keys below it", err=True)
     secrets.reveal_to_programs()
-    seen = 0
     with (
         options().connect() as client,
         client.watch(
@@ -590,11 +582,8 @@ def watch(
         ) as batches,
         closing_on_interrupt(client.close),
     ):
-        for batch in batches:
+        for batch in islice(batches, count):
             show_batch(batch, author)
-            seen += 1
-            if seen == count:
-                return
 
 
 def show_batch(batch: EventBatch, author: bool = False) -> None:
@@ -626,8 +615,7 @@ def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
 
     The cluster keeps a limited history: it discards old changes after some time, or when there are too many of them.
     """
-    with options().connect() as client:
-        versions = client.history(key, limit=limit, local=local)
+    versions = connected().history(key, limit=limit, local=local)
     if as_json:
         options().output = "json"
     printer = options().printer
@@ -680,7 +668,7 @@ def show_txn(result: TxnResult) -> None:
     printer.line(f"{'success' if result.succeeded else 'failure'}  revision {result.revision}")
     for response in result.responses:
         if isinstance(response, PutResult):
-            show_put(response)
+            printer.line(put_line(response))
         elif isinstance(response, RangeResult):
             show_range(response)
         elif isinstance(response, KeyValue):

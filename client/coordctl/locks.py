@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 import time
 
 import click
@@ -14,6 +13,7 @@ from coordctl.options import (
     EXIT_OUTCOME_UNKNOWN,
     EXIT_SKIPPED,
     EXIT_UNAVAILABLE,
+    fail,
     options,
     print_error,
     warn,
@@ -177,8 +177,10 @@ def _require_program(program: str) -> None:
     if shutil.which(program):
         return
     exists = os.path.exists(program) if os.sep in program else shutil.which(program, os.F_OK)
-    print_error(f"{program}: {'Permission denied' if exists else 'command not found'}")
-    sys.exit(EXIT_NOT_EXECUTABLE if exists else EXIT_NOT_FOUND)
+    fail(
+        f"{program}: {'Permission denied' if exists else 'command not found'}",
+        EXIT_NOT_EXECUTABLE if exists else EXIT_NOT_FOUND,
+    )
 
 
 def _acquire_or_skip(hold: MinimumHold) -> None:
@@ -186,8 +188,7 @@ def _acquire_or_skip(hold: MinimumHold) -> None:
     try:
         hold.acquire()
     except errors.LockTaken as error:
-        print_error(f"skipped: {error}")
-        sys.exit(EXIT_SKIPPED)
+        fail(f"skipped: {error}", EXIT_SKIPPED)
 
 
 def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:

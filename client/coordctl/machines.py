@@ -7,7 +7,7 @@ import click
 
 from coordctl import arguments
 from coordctl.calls import ask
-from coordctl.options import EXIT_FAILED, options, print_error
+from coordctl.options import fail, options, print_error
 from coordctl.service_names import ServiceNames, service_names
 from coordinator_client._model import calls
 from coordinator_client.pb import registry_pb2
@@ -122,8 +122,7 @@ def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
     if not off and not reply.lasting:
         print_error(NOT_LASTING)
     if reply.error:
-        print_error(reply.error)
-        click.get_current_context().exit(EXIT_FAILED)
+        fail(reply.error)
 
 
 def show_instances(

@@ -7,7 +7,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 
@@ -125,6 +125,12 @@ def exit_code(error: errors.CoordinatorError) -> int:
 def print_error(message: str) -> None:
     """Prints an error message to standard error."""
     click.echo(f"coordctl: {visible(message)}", err=True)
+
+
+def fail(message: str, code: int = EXIT_FAILED) -> NoReturn:
+    """Prints an error message, and ends the command with an exit code."""
+    print_error(message)
+    click.get_current_context().exit(code)
 
 
 class StandardError(logging.Handler):
@@ -305,6 +311,11 @@ def options() -> Options:
             stored.pop("user", None)
         root.obj = Options(**{**stored, **given})
     return root.obj
+
+
+def connected() -> Client:
+    """Returns a client with the shared options, which is closed when the command ends."""
+    return click.get_current_context().with_resource(options().connect())
 
 
 def _refuse_empty_cluster(chosen: str | None, endpoints: str | None) -> None:

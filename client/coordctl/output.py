@@ -256,20 +256,11 @@ def response_json(
 
 def event_json(event: Event) -> Json:
     if event.is_put:
-        return {
-            "type": "put",
-            **kv_json(event.kv),
-            "prev": optional_kv_json(event.prev),
-            **origin_json(event),
-        }
-    return {
-        "type": "delete",
-        **field("key", event.key),
-        "mod_revision": event.kv.mod_revision,
-        "cause": event.cause.value,
-        "prev": optional_kv_json(event.prev),
-        **origin_json(event),
-    }
+        change = {"type": "put", **kv_json(event.kv)}
+    else:
+        change = {"type": "delete", **field("key", event.key)}
+        change |= {"mod_revision": event.kv.mod_revision, "cause": event.cause.value}
+    return {**change, "prev": optional_kv_json(event.prev), **origin_json(event)}
 
 
 def origin_json(change: Event | KeyVersion) -> Json:
@@ -286,20 +277,12 @@ def time(moment: datetime | None) -> str:
 
 def version_json(version: KeyVersion) -> Json:
     kv = version.kv
-    return {
-        "type": "delete" if version.deleted else "put",
-        "revision": kv.mod_revision,
-        **(
-            {"cause": version.cause.value}
-            if version.deleted
-            else {
-                **field("value", kv.value),
-                "version": kv.version,
-                "session": identifier(kv.session),
-            }
-        ),
-        **origin_json(version),
-    }
+    if version.deleted:
+        change = {"type": "delete", "revision": kv.mod_revision, "cause": version.cause.value}
+    else:
+        change = {"type": "put", "revision": kv.mod_revision, **field("value", kv.value)}
+        change |= {"version": kv.version, "session": identifier(kv.session)}
+    return change | origin_json(version)
 
 
 def batch_json(batch: EventBatch) -> Json:
@@ -397,8 +380,7 @@ STATUS_FIELDS = (
 
 
 def alarm_json(alarm: Alarm) -> Json:
-    member = identifier(alarm.member_id) if alarm.member_id else None
-    return {"kind": alarm.kind, "member_id": member, "message": alarm.message}
+    return {"kind": alarm.kind, "member_id": identifier(alarm.member_id), "message": alarm.message}
 
 
 def status_json(status: MemberStatus) -> Json:

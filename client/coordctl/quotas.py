@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from coordctl import arguments, output
-from coordctl.options import error_message, options, print_error
+from coordctl.options import connected, error_message, options, print_error
 from coordinator_client import Client, Quota, Usage, errors
 from coordinator_common.sizes import size_text
 
@@ -130,8 +130,7 @@ def set_quota(kind: str, name: bytes, **given: int | str | None) -> None:
 def delete_quota(kind: str, name: bytes) -> None:
     """Deletes the quota of a prefix or a user. Exits with 3 if there is none."""
     prefix, user = owner_of(kind, name)
-    with options().connect() as client:
-        client.delete_quota(prefix=prefix, user=user)
+    connected().delete_quota(prefix=prefix, user=user)
     options().printer.result(
         output.field(kind, name), f"deleted the quota of the {kind} {output.key(name)}"
     )
@@ -143,8 +142,7 @@ def list_quotas() -> None:
 
     Without the role root, you see only your own quota and the quotas of prefixes that you may read.
     """
-    with options().connect() as client:
-        show(list(client.quotas()))
+    show(list(connected().quotas()))
 
 
 def show(found: list[Quota]) -> None:

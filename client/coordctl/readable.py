@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from coordctl.calls import ask
 from coordctl.key_hints import TIMEOUT_S
 from coordctl.options import options, print_error
 from coordinator_client import Access, Client, CoordinatorError, KeyValue
@@ -19,8 +20,7 @@ def rights_of(client: Client) -> OwnRights:
 def user_of(client: Client) -> str:
     """Returns the name under which the cluster records the client's changes; empty if it has none."""
     try:
-        request = auth_pb2.AuthStatusRequest()
-        return client._connection.call(calls.AUTH_STATUS, request, safe=True).user
+        return ask(client, calls.AUTH_STATUS, auth_pb2.AuthStatusRequest()).user
     except RequestRefused:
         return ""
 

@@ -1,16 +1,15 @@
 """Commands on sessions: open, list, close."""
 
-import sys
 from functools import partial
 
 import click
 
 from coordctl import arguments, output, secrets
 from coordctl.options import (
-    EXIT_FAILED,
     LOCAL_HELP,
+    connected,
+    fail,
     options,
-    print_error,
 )
 from coordctl.readable import lacks_root, report_partial
 from coordctl.service_names import ServiceNames, service_names
@@ -69,8 +68,7 @@ def open_session(ttl: float, grace: float | None, metadata: dict[str, str], keep
             return
         wait_for_signal(opened.lost.wait, ready=show)
         if opened.lost.is_set():
-            print_error(str(opened.lost_reason))
-            sys.exit(EXIT_FAILED)
+            fail(str(opened.lost_reason))
         opened.close()
 
 
@@ -109,8 +107,7 @@ def session_row(record: SessionRecord, names: ServiceNames) -> tuple[object, ...
 @click.argument("id", type=arguments.session_id)
 def close_session(id: int) -> None:
     """Ends a session and deletes its keys. Exits with 3 if there is no such session."""
-    with options().connect() as client:
-        deleted = client.close_session(id)
+    deleted = connected().close_session(id)
     options().printer.result(
         {"id": output.identifier(id), "deleted": deleted}, f"closed {id}  deleted {deleted}"
     )

@@ -123,9 +123,9 @@ def left_to_child() -> Iterator[None]:
 @contextlib.contextmanager
 def postponing_interrupt() -> Iterator[Callable[[], None]]:
     """Yields a function that raises KeyboardInterrupt if SIGINT has arrived. A second SIGINT raises it at once."""
-    before, interrupted = signal.getsignal(signal.SIGINT), False
+    interrupted = False
 
-    def note(number: int, frame: FrameType | None) -> None:
+    def note(number: int) -> None:
         nonlocal interrupted
         check()
         interrupted = True
@@ -134,14 +134,8 @@ def postponing_interrupt() -> Iterator[Callable[[], None]]:
         if interrupted:
             raise KeyboardInterrupt
 
-    if before is signal.SIG_IGN or threading.current_thread() is not threading.main_thread():
+    with handling([signal.SIGINT], note):
         yield check
-        return
-    signal.signal(signal.SIGINT, note)
-    try:
-        yield check
-    finally:
-        signal.signal(signal.SIGINT, before)
 
 
 EXIT_AT_ONCE = 130

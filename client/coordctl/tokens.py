@@ -6,7 +6,7 @@ import click
 
 from coordctl import arguments, output
 from coordctl.accounts import report
-from coordctl.options import options
+from coordctl.options import connected, options
 from coordctl.passwords import read_password
 from coordinator_client import ApiToken
 from coordinator_common.empty_arguments import MayBeEmpty
@@ -34,16 +34,14 @@ def token() -> None:
 def create_token(name: str, description: str, secret_file: BinaryIO | None) -> None:
     """Creates a token that acts as a user, and prints its secret, which can't be shown again."""
     secret = None if secret_file is None else read_password(secret_file, "Secret")
-    with options().connect() as client:
-        created = client.create_api_token(name, description=description, secret=secret)
+    created = connected().create_api_token(name, description=description, secret=secret)
     report(created.secret, **_json(created), secret=created.secret)
 
 
 @token.command("list")
 def list_tokens() -> None:
     """Lists all tokens, without their secrets."""
-    with options().connect() as client:
-        found = [_json(each) for each in client.api_tokens()]
+    found = [_json(each) for each in connected().api_tokens()]
     columns = ("id", "user", "created", "description")
     options().printer.listing("tokens", found, columns, ([*each.values()] for each in found))
 
@@ -52,8 +50,7 @@ def list_tokens() -> None:
 @click.argument("id", type=arguments.text)
 def revoke_token(id: str) -> None:
     """Revokes a token by the id that `token list` shows. Pending requests that use the token are ended."""
-    with options().connect() as client:
-        client.revoke_api_token(id)
+    connected().revoke_api_token(id)
     report(f"revoked token {id}", id=id)
 
 

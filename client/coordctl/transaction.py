@@ -31,6 +31,13 @@ OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
     ">=": operator.ge,
 }
 NUMBERS = ("version", "create_revision", "mod_revision", "session")
+FIELDS = {
+    "put": ("value", "value_base64", "session", "sequence", "prev"),
+    "get": (),
+    "range": ("prefix", "range_end", "limit", "keys_only"),
+    "delete": ("prefix", "range_end", "prev"),
+}
+"""The fields of each operation, besides its key."""
 DEPTH_MAX = 16
 """The maximum nesting depth of transactions that the parser accepts. The server's limit is lower."""
 
@@ -116,20 +123,19 @@ def _operation(document: object, where: str, depth: int) -> Operation:
     where = f"{where}.{name}"
     if name == "txn":
         return _txn(content, f"{where}.", depth + 1)
-    makers: dict[str, Callable[[object, str], Operation]] = {
-        "put": _put,
-        "get": _get,
-        "range": _range,
-        "delete": _delete,
-    }
-    if name not in makers:
+    if name not in FIELDS:
         raise TransactionError(f"{where}: there is no such operation")
-    return makers[name](content, where)
-
-
-def _put(document: object, where: str) -> Put:
-    known = {"key", "key_base64", "value", "value_base64", "session", "sequence", "prev"}
-    fields = _fields(document, where, known)
+    fields = _fields(content, where, {"key", "key_base64", *FIELDS[name]})
+    if name == "get":
+        return Get(_bytes(fields, "key", where))
+    if name == "delete":
+        return Delete(*_selected(fields, where), prev=_boolean(fields, "prev", where))
+    if name == "range":
+        return Range(
+            *_selected(fields, where),
+            limit=_number(fields, "limit", where) if "limit" in fields else 0,
+            keys_only=_boolean(fields, "keys_only", where),
+        )
     return Put(
         key=_bytes(fields, "key", where),
         value=_bytes(fields, "value", where, b""),
@@ -137,25 +143,6 @@ def _put(document: object, where: str) -> Put:
         sequence=_boolean(fields, "sequence", where),
         prev=_boolean(fields, "prev", where),
     )
-
-
-def _get(document: object, where: str) -> Get:
-    return Get(_bytes(_fields(document, where, {"key", "key_base64"}), "key", where))
-
-
-def _range(document: object, where: str) -> Range:
-    known = {"key", "key_base64", "prefix", "range_end", "limit", "keys_only"}
-    fields = _fields(document, where, known)
-    return Range(
-        *_selected(fields, where),
-        limit=_number(fields, "limit", where) if "limit" in fields else 0,
-        keys_only=_boolean(fields, "keys_only", where),
-    )
-
-
-def _delete(document: object, where: str) -> Delete:
-    fields = _fields(document, where, {"key", "key_base64", "prefix", "range_end", "prev"})
-    return Delete(*_selected(fields, where), prev=_boolean(fields, "prev", where))
 
 
 def _selected(fields: dict[str, Any], where: str) -> tuple[bytes, bool, str | None]:

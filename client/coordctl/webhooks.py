@@ -3,7 +3,7 @@
 import click
 
 from coordctl import arguments, output, secrets
-from coordctl.options import EXIT_FAILED, connection_suffix, options, print_error
+from coordctl.options import EXIT_FAILED, connected, connection_suffix, options, print_error
 from coordctl.wide_prefixes import confirm_cut, yes_option
 from coordinator_client import Webhook, WebhookDelivery
 from coordinator_common.empty_arguments import EmptyWith
@@ -73,8 +73,7 @@ def add(
 @secrets.show_secrets_option
 def list_webhooks() -> None:
     """Lists webhooks, each with its state and its last delivery."""
-    with options().connect() as client:
-        found = client.webhooks()
+    found = connected().webhooks()
     columns = ("id", "url", "keys", "owner", "state", "behind", "last delivery", "result")
     rows = map(webhook_row, found)
     options().printer.listing("webhooks", map(webhook_json, found), columns, rows)
@@ -85,8 +84,7 @@ def list_webhooks() -> None:
 @secrets.show_secrets_option
 def show(id: str) -> None:
     """Shows a webhook with its last deliveries, newest first."""
-    with options().connect() as client:
-        found = client.webhook(id)
+    found = connected().webhook(id)
     printer = options().printer
     if printer.as_json:
         printer.json(webhook_json(found))
@@ -152,8 +150,7 @@ def send_test(id: str) -> None:
 
     The test request contains no key changes. The command exits with 1 unless the receiver accepts it.
     """
-    with options().connect() as client:
-        sent = client.test_webhook(id)
+    sent = connected().test_webhook(id)
     printer = options().printer
     if printer.as_json:
         printer.json(delivery_json(sent))
@@ -169,14 +166,12 @@ def send_test(id: str) -> None:
 @with_id
 def remove(id: str) -> None:
     """Deletes a webhook. Exits with 3 if there is no such webhook."""
-    with options().connect() as client:
-        client.delete_webhook(id)
+    connected().delete_webhook(id)
     options().printer.result({"id": id}, f"removed webhook {id}")
 
 
 def change(id: str, done: str, *, paused: bool | None = None, url: str | None = None) -> None:
-    with options().connect() as client:
-        changed = client.change_webhook(id, paused=paused, url=url)
+    changed = connected().change_webhook(id, paused=paused, url=url)
     still = "; it is still paused" if url and changed.state == "paused" else ""
     document = webhook_json(changed) if options().printer.as_json else {}
     options().printer.result(document, f"{done} webhook {id}{still}")
@@ -207,14 +202,12 @@ def result(sent: WebhookDelivery) -> str:
 def webhook_row(found: Webhook) -> tuple[object, ...]:
     last = found.deliveries[0] if found.deliveries else None
     return (
-        *(
-            found.id,
-            secrets.shown_url(found.url),
-            selection(found),
-            found.owner,
-            found.state,
-            found.behind,
-        ),
+        found.id,
+        secrets.shown_url(found.url),
+        selection(found),
+        found.owner,
+        found.state,
+        found.behind,
         last and output.time(last.time),
         found.error or (last and result(last)),
     )

@@ -144,7 +144,7 @@ MUTATIONS = [
     of_coordctl(
         "a-command-ends-at-its-deadline",
         "processes/child",
-        "now_s + remaining_s - self._kill_margin_s",
+        "now_s + remaining_s - self.kill_margin_s",
         "math.inf",
         "tests/unit/cli/test_child.py::test_the_last_deadline_stands",
     ),
@@ -158,8 +158,8 @@ MUTATIONS = [
     of_coordctl(
         "a-command-that-was-ended-is-no-success",
         "processes/child",
-        "self.cut_short or not self._may_run()",
-        "not self._may_run()",
+        "self.cut_short or not self.may_run()",
+        "not self.may_run()",
         "tests/unit/cli/test_child.py::test_a_command_stays_cut_short",
     ),
     of_coordctl(
@@ -172,7 +172,7 @@ MUTATIONS = [
     of_coordctl(
         "kill-daemons-spares-nothing",
         "processes/child",
-        "self._kill_daemons or self.cut_short",
+        "self.kill_daemons or self.cut_short",
         "self.cut_short",
         "tests/unit/cli/test_daemons.py::test_what_runs_when_the_next_holder_starts[exit_0-True]",
     ),

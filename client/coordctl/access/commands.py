@@ -15,6 +15,7 @@ from coordctl.options import (
     EXIT_OUTCOME_UNKNOWN,
     EXIT_USAGE,
     error_message,
+    fail,
     options,
     print_error,
     warn,
@@ -77,8 +78,7 @@ def apply(file: BinaryIO, prune: bool, dry_run: bool) -> None:
     except document.Refused as refused:
         for fault in refused.args:
             print_error(f"{arguments.name_of(file)}: {fault}")
-        print_error("nothing was changed")
-        click.get_current_context().exit(EXIT_USAGE)
+        fail("nothing was changed", EXIT_USAGE)
     # Print last, so that a closed pipe can't end the command before its work is done.
     _report(changes, [], dry_run)
 

@@ -18,6 +18,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
 
 from coordctl.options import EXIT_FAILED, warn
 from coordctl.processes import group_signals, job_control
@@ -70,53 +71,41 @@ def _list(processes: list[Process]) -> str:
     return f"{names} and {more} more" if more > 0 else names
 
 
+@dataclass
 class Child:
-    """One run of a command. It receives the signals sent to this process, and dies with this process."""
+    """One run of a command. It receives the signals sent to this process, and dies with this process.
 
-    def __init__(
-        self,
-        command: Sequence[str],
-        before_end: Callable[[], object] | None = None,
-        *,
-        on_request_to_end: Callable[[], object] | None = None,
-        variables: Mapping[str, str] = {},
-        may_run: Callable[[], bool] = lambda: True,
-        kill_after_s: float = KILL_AFTER_S,
-        remaining_s: Callable[[], float] = lambda: math.inf,
-        notice_s: float = 0.0,
-        kill_margin_s: float = 0.0,
-        kill_daemons: bool = False,
-        daemon_warning: str = "these processes run on after the command",
-    ) -> None:
-        """Prepares the run without starting the command.
+    All processes get SIGTERM when `may_run` returns False or the command has ended, and SIGKILL `kill_after_s` seconds
+    later. If another program sends SIGTERM to coordctl, the signal is passed on, but no SIGKILL follows.
 
-        `before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
-        `on_request_to_end` is called before the first SIGTERM or SIGINT is passed on, and must return quickly.
+    A daemon is a process in another Unix session whose parent has ended. It outlives the command, unless `kill_daemons`
+    is set, `may_run` has returned False, or this process was told to stop while the daemon ran. Surviving daemons are
+    listed in a warning that begins with `daemon_warning`.
+    """
 
-        `variables` are added to the environment. All processes get SIGTERM when `may_run` returns False or the command
-        has ended, and SIGKILL `kill_after_s` seconds later. If another program sends SIGTERM to coordctl, the signal is
-        passed on, but no SIGKILL follows.
+    command: Sequence[str]
+    before_end: Callable[[], object] | None = None
+    """Is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once."""
+    _: KW_ONLY
+    on_request_to_end: Callable[[], object] | None = None
+    """Is called before the first SIGTERM or SIGINT is passed on, and must return quickly."""
+    variables: Mapping[str, str] = frozendict()
+    """Variables that are added to the environment."""
+    may_run: Callable[[], bool] = lambda: True
+    kill_after_s: float = KILL_AFTER_S
+    remaining_s: Callable[[], float] = lambda: math.inf
+    """Returns the seconds until all processes must have ended.
 
-        `remaining_s` returns the seconds until all processes must have ended. That deadline is enforced even while this
-        process is suspended. If `remaining_s` returns 0, the previous deadline stays; if there is none, the command is
-        not started. The processes get SIGKILL `kill_margin_s` seconds before the deadline, and SIGTERM `notice_s`
-        seconds before SIGKILL.
+    That deadline is enforced even while this process is suspended. If the result is 0, the previous deadline stays; if
+    there is none, the command is not started. The processes get SIGKILL `kill_margin_s` seconds before the deadline,
+    and SIGTERM `notice_s` seconds before SIGKILL.
+    """
+    notice_s: float = 0.0
+    kill_margin_s: float = 0.0
+    kill_daemons: bool = False
+    daemon_warning: str = "these processes run on after the command"
 
-        A daemon is a process in another Unix session whose parent has ended. It outlives the command, unless
-        `kill_daemons` is set, `may_run` has returned False, or this process was told to stop while the daemon ran.
-        Surviving daemons are listed in a warning that begins with `daemon_warning`.
-        """
-        self._command = list(command)
-        self._before_end = before_end
-        self._on_request_to_end = on_request_to_end
-        self._variables = variables
-        self._may_run = may_run
-        self._kill_after_s = kill_after_s
-        self._remaining_s = remaining_s
-        self._notice_s = notice_s
-        self._kill_margin_s = kill_margin_s
-        self._kill_daemons = kill_daemons
-        self._daemon_warning = daemon_warning
+    def __post_init__(self) -> None:
         self._signals = Mailbox[int]()
         self._group_signals = group_signals.GroupSignals()
         self._received: set[int] = set()
@@ -138,14 +127,14 @@ class Child:
             return EXIT_FAILED
         self.was_started = True
         alone = job_control.started_alone()
-        own_group = bool(self._before_end) or alone or not group_signals.available()
+        own_group = bool(self.before_end) or alone or not group_signals.available()
         handled = (*REQUESTS_TO_END, *FOR_COMMAND, *([signal.SIGTSTP] if own_group else []))
         with (
             handling(handled, self._signals.put),
             contextlib.closing(self._group_signals),
             started(
-                self._command,
-                self._variables,
+                self.command,
+                self.variables,
                 self._signals.put,
                 shared_group=None if own_group else self._group_signals,
                 terminal=alone,
@@ -160,7 +149,7 @@ class Child:
                 self._step(job, control)
             interrupted = control is not None and control.was_interrupted()
         if job.survivors:
-            _warn(f"{self._daemon_warning}: {_list(job.survivors)}")
+            _warn(f"{self.daemon_warning}: {_list(job.survivors)}")
         while self._signals:
             self._received.add(self._signals.next())
         code = -signal.SIGKILL if job.code is None else job.code
@@ -186,10 +175,10 @@ class Child:
 
     def _deadline(self) -> tuple[float, float]:
         # Read the clock first, so that a pause between the two calls can only make the deadline earlier.
-        now_s, remaining_s = clock.now_s(), self._remaining_s()
+        now_s, remaining_s = clock.now_s(), self.remaining_s()
         if remaining_s > 0:
-            self._deadline_s = now_s + remaining_s - self._kill_margin_s
-        return self._deadline_s - self._notice_s, self._deadline_s
+            self._deadline_s = now_s + remaining_s - self.kill_margin_s
+        return self._deadline_s - self.notice_s, self._deadline_s
 
     def _step(self, job: Job, control: JobControl | None) -> None:
         try:
@@ -217,14 +206,14 @@ class Child:
             sent_after_s = self._group_signals.quiet_s if reached_our_group else math.inf
             ran = self._ran_at[number] = job.processes()
             job.never_spare(each for each in ran if each.started_by_s <= sent_after_s)
-        if number == signal.SIGTERM and self._before_end is not None:
-            before_end, self._before_end = self._before_end, None
+        if number == signal.SIGTERM and self.before_end is not None:
+            before_end, self.before_end = self.before_end, None
             threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
         elif number in REQUESTS_TO_END:
             # Skip the callback for SIGQUIT, which some programs survive: Java only prints its threads.
-            if self._on_request_to_end is not None and number != signal.SIGQUIT:
-                self._on_request_to_end()
-                self._on_request_to_end = None
+            if self.on_request_to_end is not None and number != signal.SIGQUIT:
+                self.on_request_to_end()
+                self.on_request_to_end = None
             self._terminated |= number == signal.SIGTERM
             job.interrupt(number, reached_our_group=reached_our_group)
         elif control and number == signal.SIGTSTP:
@@ -244,18 +233,18 @@ class Child:
         now_s = time.monotonic()
         if job.expired:
             self.cut_short = self._terminated = self._terminated_other_groups = True
-        self.cut_short = self.cut_short or not self._may_run()
+        self.cut_short = self.cut_short or not self.may_run()
         if (deadline := self._deadline())[1] < math.inf:
             job.set_deadline(*deadline)
         if job.code is not None:
             self._terminate_at_s = min(self._terminate_at_s, now_s + LINGER_S)
             job.never_spare(self._ran_at.pop(-job.code, ()))
             interrupted = control is not None and control.was_interrupted()
-            job.spares_daemons = not (self._kill_daemons or self.cut_short or interrupted)
+            job.spares_daemons = not (self.kill_daemons or self.cut_short or interrupted)
         lingered = now_s >= self._terminate_at_s
         left_behind = lingered and not self._terminated
         if self.cut_short or left_behind:
-            self._kill_at_s = min(self._kill_at_s, now_s + self._kill_after_s)
+            self._kill_at_s = min(self._kill_at_s, now_s + self.kill_after_s)
             if not self._terminated:
                 self._terminated = self._terminated_other_groups = True
                 job.terminate()

@@ -37,6 +37,7 @@ from coordinator_common.subtrees.formats import ExportWriter
 from coordinator_common.subtrees.items import Item
 from coordinator_common.withheld_secrets import INCOMPLETE, lacks_secrets
 
+_FILE = click.Path(readable=False, allow_dash=True)
 _PREFIX = EmptyWith(arguments.key, "yes", "whole_prefix")
 _MOVED_PREFIX = EmptyWith(arguments.key, "yes")
 
@@ -47,10 +48,7 @@ _revision = click.option(
     "--revision", type=arguments.number, default=0, help="Read the keys at this revision."
 )
 _from_file = click.option(
-    "--from-file",
-    type=click.Path(readable=False, allow_dash=True),
-    metavar="FILE",
-    help="Read the keys from an export or a backup.",
+    "--from-file", type=_FILE, metavar="FILE", help="Read the keys from an export or a backup."
 )
 _overwrite = click.option(
     "--overwrite",
@@ -173,7 +171,7 @@ def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
 
 @click.command(short_help="Writes all keys with a prefix to a file.")
 @click.argument("prefix", type=arguments.key, shell_complete=completion.keys)
-@click.argument("file", type=click.Path(readable=False, allow_dash=True), default="-")
+@click.argument("file", type=_FILE, default="-")
 @_revision
 @_from_file
 @_to(type=arguments.key)
@@ -246,7 +244,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
 
 
 @click.command("import", short_help="Imports keys from an export or a backup.")
-@click.argument("file", type=click.Path(readable=False, allow_dash=True))
+@click.argument("file", type=_FILE)
 @click.option(
     "--prefix",
     type=_PREFIX,
@@ -342,10 +340,8 @@ def cp(
         raise click.UsageError("--overwrite and --skip-existing exclude each other")
     selection, target = _selections(old, new)
     with _Places() as places:
-        source, cluster = (
-            places.source(selection, revision, from_file),
-            places.cluster(to_context, to_endpoints),
-        )
+        source = places.source(selection, revision, from_file)
+        cluster = places.cluster(to_context, to_endpoints)
         target = source.placed(target)
         _check_delete(source, delete, whole_prefix)
         if not revision:
@@ -386,10 +382,8 @@ def mv(
     """
     selection, target = _selections(old, new)
     with _Places() as places:
-        source, cluster = (
-            ClusterKeys(places.cluster(), selection, moving=True),
-            places.cluster(to_context, to_endpoints),
-        )
+        source = ClusterKeys(places.cluster(), selection, moving=True)
+        cluster = places.cluster(to_context, to_endpoints)
         _refuse_overlap(source, cluster, target)
         require_keys(source)
         if not yes:
@@ -405,18 +399,10 @@ def mv(
 )
 @click.option("--revision", type=arguments.number, default=0, help="Read FROM at this revision.")
 @click.option(
-    "--from-file",
-    type=click.Path(readable=False, allow_dash=True),
-    metavar="FILE",
-    help="Read FROM from an export or a backup.",
+    "--from-file", type=_FILE, metavar="FILE", help="Read FROM from an export or a backup."
 )
 @click.option("--to-revision", type=arguments.number, default=0, help="Read TO at this revision.")
-@click.option(
-    "--to-file",
-    type=click.Path(readable=False, allow_dash=True),
-    metavar="FILE",
-    help="Read TO from an export or a backup.",
-)
+@click.option("--to-file", type=_FILE, metavar="FILE", help="Read TO from an export or a backup.")
 @_to_context
 @_to_endpoints
 def diff(

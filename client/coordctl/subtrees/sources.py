@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import batched
-from typing import BinaryIO, Protocol, Self
+from typing import BinaryIO, Self
 
 from google.protobuf.message import Message
 
@@ -55,25 +55,6 @@ class Selection:
         )
         hint = "" if self.prefix else ": end it with a slash for the keys below it"
         return errors.NotFound(which + where + hint, "KEY_NOT_FOUND")
-
-
-class Source(Protocol):
-    """A source of keys and folders that can be read several times."""
-
-    selection: Selection
-    count: int
-    """The approximate number of keys. It is set once reading has begun."""
-
-    def items(self) -> Iterator[Item]:
-        """Yields the items sorted by `Item.place`. Raises CoordinatorError."""
-        ...
-
-    def placed(self, selection: Selection) -> Selection:
-        """Returns the full key or prefix for a name that the user typed.
-
-        The name is returned unchanged unless the source is a Consul export; see `FileKeys.placed`.
-        """
-        ...
 
 
 class Cluster:
@@ -160,29 +141,25 @@ def _items_of(page: pb.ReadSubtreeResponse) -> list[Item]:
         ) from None
 
 
+@dataclass
 class ClusterKeys:
     """The keys of a cluster. They are all read at one revision, unless `moving` is set."""
 
-    def __init__(
-        self, cluster: Cluster, selection: Selection, revision: int = 0, *, moving: bool = False
-    ) -> None:
-        """If `revision` is 0, the revision of the first page is used for all pages.
-
-        With `moving`, each page is instead read at the newest revision, which needs no history.
-        """
-        self.cluster = cluster
-        self.selection = selection
-        self.revision = revision
-        self.count = 0
-        self._moving = moving
+    cluster: Cluster
+    selection: Selection
+    revision: int = 0
+    """If this is 0, the revision of the first page is used for all pages."""
+    moving: bool = False
+    """Whether each page is instead read at the newest revision, which needs no history."""
+    count: int = 0
 
     def items(self) -> Iterator[Item]:
-        request = _request(self.selection, 0 if self._moving else self.revision)
+        request = _request(self.selection, 0 if self.moving else self.revision)
         request.with_ttls = True
         for page in self.cluster.pages(request):
             self.count = self.count or page.count
             self.revision = self.revision or page.header.revision
-            request.revision = 0 if self._moving else self.revision
+            request.revision = 0 if self.moving else self.revision
             yield from _items_of(page)
 
     def placed(self, selection: Selection) -> Selection:
@@ -297,6 +274,14 @@ class FileKeys:
         reader.check_total(required=self.complete)
         if reader.ends_in_row:
             warn("the last row has no line break: if the file was cut, so is its last cell")
+
+
+Source = ClusterKeys | FileKeys
+"""A source of keys and folders that can be read several times.
+
+`items` yields them sorted by `Item.place`, and raises CoordinatorError. `count` is the approximate number of keys, once
+reading has begun. `placed` returns the full key or prefix for a name that the user typed.
+"""
 
 
 def _lines(start: bytes, rest: BinaryIO) -> Iterator[str]:

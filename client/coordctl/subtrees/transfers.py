@@ -45,20 +45,21 @@ def lasting(source: Source, target: bytes, report: Report | None = None) -> Iter
 
     Items that are never copied, such as keys that belong to a session, are skipped and counted in `report`.
     """
-    done = 0
-    for item in source.items():
-        done += not item.is_folder
-        if report is not None:
-            report.advance(done, source.count, "read ")
+    for item in source.items() if report is None else _reporting(source, report):
         if (kept := copy_of(item)) is not None:
-            yield (
-                kept
-                if target == source.selection.key
-                else kept.renamed(source.selection.key, target)
-            )
+            yield kept.renamed(source.selection.key, target)
         elif report is not None:
             record = kind_of(item) is Kind.RECORD
             report.counts["records_left_out" if record else "of_sessions_left_out"] += 1
+
+
+def _reporting(source: Source, report: Report) -> Iterator[Item]:
+    """Yields a source's items, and reports how many keys were read."""
+    done = 0
+    for item in source.items():
+        done += not item.is_folder
+        report.advance(done, source.count, "read ")
+        yield item
 
 
 def require_keys(source: Source, where: str = "") -> None:
@@ -286,10 +287,7 @@ class Transfer:
 
     def _movable(self, source: ClusterKeys, refuse: Callable[[bytes, str], None]) -> Iterator[Item]:
         """Yields items under their new names, and reports the items that can't be moved."""
-        done = 0
-        for item in source.items():
-            done += not item.is_folder
-            self.report.advance(done, source.count, "read ")
+        for item in _reporting(source, self.report):
             if item.revision > source.revision:
                 self.report.fail(item.key, "it was changed meanwhile")
             elif not row_of(item).removed:
