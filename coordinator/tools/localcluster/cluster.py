@@ -1,10 +1,10 @@
 """The operations on a local cluster. Each updates cluster.json."""
 
+import contextlib
 import os
 import re
 import signal
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from coordinator.consensus import file_names
@@ -20,6 +20,7 @@ from coordinator.tools.localcluster.layout import (
     port_of,
     require_free_ports,
 )
+from coordinator.tools.localcluster.polling import polls
 lazy from coordinator.tools.localcluster.probe import Probe
 lazy from coordinator_common.certificates.tls import Tls
 
@@ -95,33 +96,29 @@ class LocalCluster:
 
     def kill(self, number: int) -> None:
         """Kills node `number` (SIGKILL)."""
-        with self.folder.locked():
-            node = self._refreshed(number)
+        with self._locked_node(number) as node:
             launch.kill(self._running([node]))
             self._refresh()
 
     def end(self, number: int) -> None:
         """Shuts down node `number` (SIGTERM), which first finishes its requests."""
-        with self.folder.locked():
-            self._end([self._refreshed(number)])
+        with self._locked_node(number) as node:
+            self._end([node])
 
     def pause(self, number: int) -> None:
         """Suspends node `number` (SIGSTOP)."""
-        with self.folder.locked():
-            node = self._refreshed(number)
+        with self._locked_node(number) as node:
             launch.send(self._pid(node), signal.SIGSTOP)
             self._wait(lambda: self.is_paused(node) or self._ended(node))
 
     def resume(self, number: int) -> None:
-        with self.folder.locked():
-            node = self._refreshed(number)
+        with self._locked_node(number) as node:
             launch.send(self._pid(node), signal.SIGCONT)
             self._wait(lambda: not self.is_paused(node))
 
     def restart(self, number: int) -> None:
         """Stops node `number` if it runs, starts it, and returns when it serves."""
-        with self.folder.locked():
-            node = self._refreshed(number)
+        with self._locked_node(number) as node:
             self._end([node])
             require_free_ports([node])
             self.folder.launch.stopped = False
@@ -162,8 +159,7 @@ class LocalCluster:
 
     def forget(self, number: int) -> None:
         """Deletes a stopped node, which was removed from the cluster, from the list of nodes."""
-        with self.folder.locked():
-            node = self._refreshed(number)
+        with self._locked_node(number) as node:
             if node.pid is not None:
                 raise ClusterError(f"{node.name} is running", EXIT_USAGE)
             if len(self.nodes) == 1:
@@ -201,58 +197,49 @@ class LocalCluster:
         """Returns the leader's name once every running node knows it. Calls `between` before each poll of the nodes."""
         with self.probe() as probe:
             self._wait_loaded(probe, self.nodes, between)
-            deadline = time.monotonic() + READY_TIMEOUT_S
-            while True:
+            for _ in polls(READY_TIMEOUT_S, POLL_S):
                 between()
                 running = [node for node in self.nodes if node.pid is not None]
                 for node in running:
                     self._require_running(node)
-                name = probe.leader([node.client for node in running])
-                if name is not None:
+                if (name := probe.leader([node.client for node in running])) is not None:
                     return name
-                if time.monotonic() > deadline:
-                    logs = ", ".join(str(node.log) for node in running)
-                    raise ClusterError(
-                        f"no leader was elected within {READY_TIMEOUT_S:.0f} seconds; see {logs}"
-                    )
-                time.sleep(POLL_S)
+        logs = ", ".join(str(node.log) for node in running)
+        raise ClusterError(
+            f"no leader was elected within {READY_TIMEOUT_S:.0f} seconds; see {logs}"
+        )
 
     def wait_serving(self, node: Node) -> None:
         running = sum(o.pid is not None and not self.is_paused(o) for o in self.nodes)
         majority = running > len(self.nodes) / 2
         with self.probe() as probe:
             self._wait_loaded(probe, [node], lambda: None)
-            deadline = time.monotonic() + READY_TIMEOUT_S
-            # Without a majority there is no leader to wait for.
-            while (status := probe.status(node.client)) is None or (
-                majority and not status.leader_id
-            ):
+            for _ in polls(READY_TIMEOUT_S, POLL_S):
+                # Without a majority there is no leader to wait for.
+                if (status := probe.status(node.client)) and (status.leader_id or not majority):
+                    return
                 self._require_running(node)
-                if time.monotonic() > deadline:
-                    raise ClusterError(
-                        f"{node.name} did not start to serve within {READY_TIMEOUT_S:.0f} seconds;"
-                        f" see {node.log}"
-                    )
-                time.sleep(POLL_S)
+        raise ClusterError(
+            f"{node.name} did not start to serve within {READY_TIMEOUT_S:.0f} seconds; see {node.log}"
+        )
 
     def _wait_loaded(
         self, probe: Probe, nodes: Sequence[Node], between: Callable[[], None]
     ) -> None:
         """Waits until each running node has answered once. Calls `between` before each poll."""
-        deadline = time.monotonic() + LOAD_TIMEOUT_S
         loading = {node.name for node in nodes}
-        while loading:
+        for _ in polls(LOAD_TIMEOUT_S, POLL_S):
             between()
             running = [node for node in self.nodes if node.pid is not None and node.name in loading]
             for node in running:
                 self._require_running(node)
             loading = {node.name for node in running if probe.status(node.client) is None}
-            if loading and time.monotonic() > deadline:
-                raise ClusterError(
-                    f"{', '.join(sorted(loading))} ran for {LOAD_TIMEOUT_S:.0f} seconds without answering; the machine "
-                    f"may be too busy. The logs are in {self.folder.path}"
-                )
-            time.sleep(POLL_S if loading else 0)
+            if not loading:
+                return
+        raise ClusterError(
+            f"{', '.join(sorted(loading))} ran for {LOAD_TIMEOUT_S:.0f} seconds without answering; the machine "
+            f"may be too busy. The logs are in {self.folder.path}"
+        )
 
     def _plan(self, count: int | None, base_port: int | None) -> list[Node]:
         if not self.folder.exists:
@@ -295,9 +282,11 @@ class LocalCluster:
         if self.folder.exists:
             self.folder.write()
 
-    def _refreshed(self, number: int) -> Node:
-        self._refresh()
-        return self.folder.node(number)
+    @contextlib.contextmanager
+    def _locked_node(self, number: int) -> Iterator[Node]:
+        with self.folder.locked():
+            self._refresh()
+            yield self.folder.node(number)
 
     def _running(self, nodes: Sequence[Node]) -> list[launch.Process]:
         started, token = self.folder.launch.started, self.folder.launch.token
@@ -318,11 +307,8 @@ class LocalCluster:
             )
 
     def _wait(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + launch.END_TIMEOUT_S
-        while not condition():
-            if time.monotonic() > deadline:
-                raise ClusterError("the node did not react to the signal")
-            time.sleep(launch.POLL_S)
+        if not any(condition() for _ in polls(launch.END_TIMEOUT_S, launch.POLL_S)):
+            raise ClusterError("the node did not react to the signal")
 
 
 def tail(log: Path) -> str:

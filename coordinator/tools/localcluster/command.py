@@ -1,11 +1,11 @@
 """The command `coordinator cluster`, which a source checkout also offers as `scripts/cluster`."""
 
+import contextlib
 import os
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import FrameType
 from typing import Any
 
 import click
@@ -107,34 +107,28 @@ def cluster() -> None:
 @click.option(
     "--detach", is_flag=True, help="Return when the cluster is ready; the nodes keep running."
 )
-@click.pass_context
 def start_command(
-    ctx: click.Context,
-    cluster: LocalCluster,
-    nodes: int | None,
-    base_port: int | None,
-    tls: bool | None,
-    detach: bool,
+    cluster: LocalCluster, nodes: int | None, base_port: int | None, tls: bool | None, detach: bool
 ) -> None:
     """Starts all nodes. Shows their warnings and errors until Ctrl-C, which stops the nodes.
 
     To make `start` show all log lines, not only warnings and errors, set $COORDINATOR_LOG_LEVEL. The command `logs`
     prints the whole log of one node.
     """
-    interruptions = Interruptions()
-    try:
+    with _noted_signals() as noted:
         cluster.start(nodes, base_port, tls)
         view = LogView(cluster.nodes, quiet=not os.environ.get(LEVEL_VARIABLE))
 
         def show_logs() -> None:
-            interruptions.check()
+            if noted:
+                raise Interrupted
             if not detach:
                 print_lines(*view.read())
 
         try:
             leader = cluster.wait_leader(between=show_logs)
             print_lines(instructions(cluster.nodes, leader, tls=cluster.folder.launch.tls))
-            called = ctx.parent.command_path if ctx.parent else ""
+            called = click.get_current_context().command_path.removesuffix(" start")
             if called == "coordinator cluster":
                 called = f"{command('coordinator', 'coordinator')} cluster"
             folder = data_dir_option(cluster.folder.path)
@@ -155,8 +149,6 @@ def start_command(
             raise
         print_lines(*view.read())
         print_lines("All nodes have stopped.")
-    finally:
-        interruptions.restore()
 
 
 @cluster.command("stop")
@@ -270,29 +262,18 @@ def logs_command(cluster: LocalCluster, node: int, follow: bool) -> None:
         time.sleep(FOREGROUND_POLL_S)
 
 
-class Interruptions:
-    """Records the signals that stop the cluster, so that the program can react at a safe point."""
-
-    NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP)
-
-    def __init__(self) -> None:
-        self._seen = False
-        under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
-        numbers = [each for each in self.NUMBERS if each != signal.SIGHUP or not under_nohup]
-        self._before = {number: signal.signal(number, self._note) for number in numbers}
-
-    def restore(self) -> None:
-        """Restores the previous signal handlers."""
-        for number, action in self._before.items():
-            signal.signal(number, action)
-
-    def _note(self, number: int, frame: FrameType | None) -> None:
-        self._seen = True
-
-    def check(self) -> None:
-        """Raises Interrupted if a signal has arrived."""
-        if self._seen:
-            raise Interrupted
+@contextlib.contextmanager
+def _noted_signals() -> Iterator[list[int]]:
+    """Yields a list that records the signals that stop the cluster, so that the program can react at a safe point."""
+    noted: list[int] = []
+    numbers = [signal.SIGINT, signal.SIGTERM, signal.SIGQUIT]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # As under nohup.
+        numbers.append(signal.SIGHUP)
+    with contextlib.ExitStack() as stack:
+        for number in numbers:
+            before = signal.signal(number, lambda got, _: noted.append(got))
+            stack.callback(signal.signal, number, before)
+        yield noted
 
 
 def _wait_until_stopped(cluster: LocalCluster, show_logs: Callable[[], None]) -> None:

@@ -13,7 +13,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -21,6 +20,7 @@ import psutil
 
 from coordinator.tools.localcluster import certificates
 from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
+from coordinator.tools.localcluster.polling import polls
 from coordinator_common.addresses import WITH_LOOPBACK
 
 END_TIMEOUT_S = 10.0
@@ -137,10 +137,8 @@ def is_paused(pid: int) -> bool:
 
 def send(pid: int, number: signal.Signals) -> None:
     """Sends a signal. Does nothing if the process has ended."""
-    try:
+    with contextlib.suppress(ProcessLookupError):
         os.kill(pid, number)
-    except ProcessLookupError:
-        return
 
 
 def end(running: Sequence[Process], timeout_s: float = END_TIMEOUT_S) -> None:
@@ -149,8 +147,7 @@ def end(running: Sequence[Process], timeout_s: float = END_TIMEOUT_S) -> None:
         send(pid, signal.SIGTERM)
         # A paused process handles SIGTERM only after it continues.
         send(pid, signal.SIGCONT)
-    left = _wait_for_end(running, timeout_s)
-    kill(left)
+    kill(_wait_for_end(running, timeout_s))
 
 
 def kill(running: Sequence[Process]) -> None:
@@ -164,9 +161,8 @@ def kill(running: Sequence[Process]) -> None:
 
 def _wait_for_end(running: Sequence[Process], timeout_s: float) -> list[Process]:
     """Waits until processes have ended; returns those that have not ended in time."""
-    deadline = time.monotonic() + timeout_s
-    left = [one for one in running if is_running(*one)]
-    while left and time.monotonic() < deadline:
-        time.sleep(POLL_S)
-        left = [one for one in left if is_running(*one)]
+    left = list(running)
+    for _ in polls(timeout_s, POLL_S):
+        if not (left := [one for one in left if is_running(*one)]):
+            break
     return left

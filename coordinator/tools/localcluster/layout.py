@@ -13,13 +13,14 @@ import json
 import os
 import secrets
 import socket
-import time
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
+from typing import Any
 
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
+from coordinator.tools.localcluster.polling import polls
 from coordinator_common.addresses import host_and_port
 from coordinator_common.files import private
 
@@ -66,18 +67,10 @@ class Node:
     """
 
     @classmethod
-    def from_entry(
-        cls,
-        name: str,
-        pid: int | None,
-        client: str,
-        peer: str,
-        http: str,
-        data_dir: str,
-        **gateways: str,
-    ) -> Node:
-        """Builds a `Node` from the fields of its JSON object in cluster.json."""
-        return cls(name, pid, client, peer, http, data_dir, gateways)
+    def from_entry(cls, **entry: Any) -> Node:
+        """Builds a `Node` from the fields of its JSON object in cluster.json. Raises KeyError."""
+        own = {each.name: entry.pop(each.name) for each in fields(cls) if each.name != "gateways"}
+        return cls(**own, gateways=entry)
 
     @property
     def entry(self) -> dict[str, object]:
@@ -146,8 +139,9 @@ def plan_nodes(folder: Path, count: int, base_port: int) -> list[Node]:
 
 def plan_node(folder: Path, number: int, port: int) -> Node:
     """Returns a node whose block of ports begins at `port`."""
-    addresses = {name: f"{HOST}:{port + offset}" for name, offset in PORTS.items()}
-    return Node.from_entry(f"n{number}", None, data_dir=str(folder / f"n{number}"), **addresses)
+    addresses = {listener: f"{HOST}:{port + offset}" for listener, offset in PORTS.items()}
+    name = f"n{number}"
+    return Node.from_entry(name=name, pid=None, data_dir=str(folder / name), **addresses)
 
 
 def plan_next_node(folder: Path, nodes: Sequence[Node]) -> Node:
@@ -253,17 +247,12 @@ class Folder:
             yield
 
     def _wait_for_lock(self, descriptor: int) -> None:
-        deadline = time.monotonic() + LOCK_TIMEOUT_S
-        while True:
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                return
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    raise ClusterError(
-                        f"another command has held {self.path}/lock for {LOCK_TIMEOUT_S:.0f} seconds"
-                    ) from None
-                time.sleep(0.02)
+        for _ in polls(LOCK_TIMEOUT_S, 0.02):
+            with contextlib.suppress(BlockingIOError):
+                return fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        raise ClusterError(
+            f"another command has held {self.path}/lock for {LOCK_TIMEOUT_S:.0f} seconds"
+        )
 
 
 def require_free_ports(nodes: Sequence[Node]) -> None:

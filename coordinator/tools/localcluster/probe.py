@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Sequence
-from types import TracebackType
 from typing import Self
 
 # grpc reads this when it is imported. Without it, grpc logs every node that does not answer yet.
@@ -47,12 +46,7 @@ class Probe:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         for channel in self._channels.values():
             channel.close()
 
@@ -60,14 +54,12 @@ class Probe:
         self, address: str, digest: bool = False, timeout_s: float = PROBE_TIMEOUT_S
     ) -> cluster_pb2.StatusResponse | None:
         """Returns the status of a node, or None if it does not answer in time."""
-        channel = self._channels.get(address)
-        if channel is None:
-            channel = self._channels[address] = self._open(address)
-        stub = cluster_pb2_grpc.ClusterStub(channel)
-        request = cluster_pb2.StatusRequest(digest=digest)
+        if address not in self._channels:
+            self._channels[address] = self._open(address)
+        stub = cluster_pb2_grpc.ClusterStub(self._channels[address])
         try:
             reply: cluster_pb2.StatusResponse = stub.Status(
-                request, timeout=timeout_s, wait_for_ready=False
+                cluster_pb2.StatusRequest(digest=digest), timeout_s
             )
         except grpc.RpcError:
             return None

@@ -7,7 +7,6 @@ import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import BinaryIO
 
 from coordinator.tools.localcluster.certificates import client_tls
 from coordinator.tools.localcluster.layout import Node, default_folder
@@ -31,12 +30,9 @@ With this limit, a node still accepts 1,500 clients, which is enough for a clust
 """
 
 
-def has_colours() -> bool:
-    return sys.stdout.isatty() and "NO_COLOR" not in os.environ
-
-
 def colour(text: str, code: int) -> str:
-    return f"\x1b[{code}m{text}\x1b[0m" if has_colours() else text
+    has_colours = sys.stdout.isatty() and "NO_COLOR" not in os.environ
+    return f"\x1b[{code}m{text}\x1b[0m" if has_colours else text
 
 
 def print_lines(*lines: str) -> None:
@@ -90,13 +86,10 @@ class _Log:
     def read_lines(self) -> list[str]:
         try:
             with self._path.open("rb") as file:
-                return self._read(file)
+                file.seek(self._position)
+                added = file.read(READ_SIZE_BYTES)
         except OSError:
             return []
-
-    def _read(self, file: BinaryIO) -> list[str]:
-        file.seek(self._position)
-        added = file.read(READ_SIZE_BYTES)
         self._position += len(added)
         *lines, self._rest = (self._rest + added).split(b"\n")
         return [line.decode(errors="replace") for line in lines]

@@ -85,7 +85,7 @@ def test_the_time_for_loading_does_not_count_as_an_election(
         status=lambda _: Mock(leader_id=clock.now > leads_s) if clock.now > answers_s else None,
         leader=lambda _: "n2" if clock.now > leads_s else None,
     )
-    monkeypatch.setattr("coordinator.tools.localcluster.cluster.time", clock)
+    monkeypatch.setattr("coordinator.tools.localcluster.polling.time", clock)
     monkeypatch.setattr(without_n1, "probe", lambda: nullcontext(probe))
     for name in ("_ended", "is_paused"):
         monkeypatch.setattr(without_n1, name, lambda _: False)
