@@ -27,12 +27,8 @@ class _Row(msgspec.Struct):
 
 def with_documents(diagnosis: Diagnosis, rows: object) -> Diagnosis:
     """Returns a diagnosis with this check added. `rows` are those of `GET /api/v1/overview/config`."""
-    found = [
-        Finding(check=CHECK, severity=severity, member="", problem=problem, advice=advice)
-        for severity, problem, advice in check(
-            msgspec.convert(rows, list[_Row], from_attributes=True)
-        )
-    ]
+    checked = check(msgspec.convert(rows, list[_Row], from_attributes=True))
+    found = [Finding(CHECK, severity, "", problem, advice) for severity, problem, advice in checked]
     return summarize(diagnosis.node, [*diagnosis.checks, CHECK], [*diagnosis.findings, *found])
 
 

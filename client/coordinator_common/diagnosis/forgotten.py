@@ -34,10 +34,7 @@ class _Page(msgspec.Struct):
 
 def with_decisions(diagnosis: Diagnosis, page: object) -> Diagnosis:
     """Returns a diagnosis with this check added. `page` is the reply of `GET /api/v1/decisions?forgotten=true`."""
-    found = [
-        Finding(check=CHECK, severity="info", member="", problem=problem, advice=advice)
-        for problem, advice in check(msgspec.convert(page, _Page))
-    ]
+    found = [Finding(CHECK, "info", "", *texts) for texts in check(msgspec.convert(page, _Page))]
     return summarize(diagnosis.node, [*diagnosis.checks, CHECK], [*diagnosis.findings, *found])
 
 

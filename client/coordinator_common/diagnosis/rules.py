@@ -55,7 +55,7 @@ Verdict = Literal["critical", "warning", "ok"]
 SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
 
 
-class Finding(Struct, frozen=True, kw_only=True):
+class Finding(Struct, frozen=True):
     """A problem that a diagnostic check has found in the cluster, with advice on how to solve it."""
 
     check: Annotated[str, Meta(description="The name of the diagnostic check.")]
@@ -168,13 +168,7 @@ def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
     """
     case = _Case(cluster, unreachable)
     findings = [
-        Finding(
-            check=check,
-            severity=severity,
-            member=member,
-            problem=problem,
-            advice=_feasible(case, advice),
-        )
+        Finding(check, severity, member, problem, _feasible(case, advice))
         for check, rule in CHECKS.items()
         for severity, member, problem, advice in rule(case)
     ]
@@ -311,24 +305,21 @@ def _versions(case: _Case) -> _Found:
 
     An upgrade that is not finalized is an `info`, and so are members of which only the status could be read.
     """
-    names: defaultdict[str, list[str]] = defaultdict(list)
-    for each, vitals in case.running:
-        if vitals.version:
-            names[vitals.version].append(each.name)
+    versions = {each.name: vitals.version for each, vitals in case.running if vitals.version}
     reports = [vitals for _, vitals in case.reporting]
-    if len(names) == 1 and len({vitals.format_max for vitals in reports}) > 1:
+    if len(set(versions.values())) == 1 and len({vitals.format_max for vitals in reports}) > 1:
         # Different builds can report the same version if their commit is unknown, so tell them apart by the newest data
         # format that they support.
-        names.clear()
-        for each, vitals in case.reporting:
-            names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)
-    if len(names) > 1:
-        versions = "; ".join(f"{version} on {_listed(names[version])}" for version in sorted(names))
+        versions = {
+            name: f"{vitals.version} with formats up to {vitals.format_max}"
+            for name, vitals in case.reports.items()
+        }
+    if len(set(versions.values())) > 1:
         advice = "Upgrade the remaining nodes one at a time, or take the others back."
         switches = any(vitals.format < vitals.format_max for vitals in reports)
         if switches and not any(vitals.format_held for vitals in reports):
             advice += " Without the setting `hold_format`, there is no way back once the last node is upgraded."
-        yield "warning", "", f"The members run different versions: {versions}.", advice
+        yield "warning", "", f"The members run different versions: {_by_value(versions)}.", advice
     elif held := [vitals for vitals in reports if vitals.format_held]:
         yield (
             "info",
