@@ -2,8 +2,9 @@
 
 import contextlib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import reduce
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +28,7 @@ SERVER_NAMES = {
     "ZooKeeper": "ZOOKEEPER_SERVER_NAME",
 }
 
-Command = Callable[..., None]
+Decorator = Callable[[Callable[..., None]], Callable[..., None]]
 
 
 def prefix_of(system: str) -> str:
@@ -35,33 +36,34 @@ def prefix_of(system: str) -> str:
     return "--" if system == "Coordinator" else f"--{system.lower()}-"
 
 
-def tls_options(system: str) -> Callable[[Command], Command]:
+def together(*options: Decorator) -> Decorator:
+    """Returns a decorator that adds several options, which the help lists in this order."""
+    return lambda command: reduce(lambda inner, add: add(inner), reversed(options), command)
+
+
+def tls_options(system: str) -> Decorator:
     """Returns a decorator that adds the TLS options for Coordinator and for the other system."""
-    sides = (
-        ("Coordinator", "our", "Coordinator", "Coordinator's nodes"),
-        (system, "their", system, f"the {system} servers"),
+    return together(
+        *_options_of("Coordinator", "our", "Coordinator's nodes"),
+        *_options_of(system, "their", f"the {system} servers"),
     )
 
-    def add(command: Command) -> Command:
-        for name, whose, it, servers in reversed(sides):
-            helps = (
-                f"CA certificates (PEM) for verifying {servers}.",
-                f"Client certificate (PEM) for {it}.",
-                f"Private key (PEM) of the client certificate for {it}.",
-            )
-            options = zip(FILES, VARIABLES.get(name, (None, None, None)), helps, strict=True)
-            for file, variable, help in reversed(list(options)):
-                command = click.option(
-                    prefix_of(name) + file,
-                    f"{whose}_{file}",
-                    type=MayBeEmpty(),
-                    metavar="FILE",
-                    envvar=variable,
-                    help=f"{help}  [default: ${variable}]" if variable else help,
-                )(command)
-        return command
 
-    return add
+def _options_of(system: str, whose: str, servers: str) -> Iterator[Decorator]:
+    helps = (
+        f"CA certificates (PEM) for verifying {servers}.",
+        f"Client certificate (PEM) for {system}.",
+        f"Private key (PEM) of the client certificate for {system}.",
+    )
+    for file, variable, help in zip(FILES, VARIABLES.get(system, [None] * 3), helps, strict=True):
+        yield click.option(
+            prefix_of(system) + file,
+            f"{whose}_{file}",
+            type=MayBeEmpty(),
+            metavar="FILE",
+            envvar=variable,
+            help=f"{help}  [default: ${variable}]" if variable else help,
+        )
 
 
 def tls_of(given: Mapping[str, Any]) -> tuple[Tls, Tls]:

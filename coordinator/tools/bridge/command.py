@@ -8,6 +8,7 @@ import re
 import signal
 import sys
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
@@ -23,7 +24,7 @@ from coordinator.tools.bridge.registry import OURS, Mixed, Registry, Unavailable
 from coordinator.tools.bridge.servers import Server, Servers
 from coordinator.tools.connection_faults import HTTP, Probe
 from coordinator.tools.consul_login import CONSUL_NODES, TOKEN, consul_headers, token_headers
-from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
+from coordinator.tools.tls_options import Decorator, tls_for, tls_of, tls_options, together
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.certificates.tls import CurrentContext, Tls, secured
 from coordinator_common.empty_arguments import MayBeEmpty
@@ -48,20 +49,11 @@ class Access(NamedTuple):
             say(fault.text)
 
 
-def options(system: str) -> Callable[[Command], Command]:
+def options(system: str) -> Decorator:
     """Returns a decorator that adds the options that both commands have."""
 
-    def add(command: Command) -> Command:
-        command = tls_options(system)(command)
-        command = click.option(
-            "--name",
-            default=system.lower(),
-            show_default=True,
-            callback=_check_name,
-            help=f"A name for this {system}, which is recorded in the copies of its instances. "
-            f"Each {system} that is bridged to the same cluster needs a different name.",
-        )(command)
-        return click.option(
+    return together(
+        click.option(
             "--ttl",
             "ttl_s",
             type=click.IntRange(3, 3600),
@@ -69,9 +61,17 @@ def options(system: str) -> Callable[[Command], Command]:
             show_default=True,
             help="Time to live of copied instances, in seconds: they expire this long after the bridge stops. The "
             "bridge renews each copy three times per TTL.",
-        )(command)
-
-    return add
+        ),
+        click.option(
+            "--name",
+            default=system.lower(),
+            show_default=True,
+            callback=_check_name,
+            help=f"A name for this {system}, which is recorded in the copies of its instances. "
+            f"Each {system} that is bridged to the same cluster needs a different name.",
+        ),
+        tls_options(system),
+    )
 
 
 def _check_name(context: click.Context, parameter: click.Parameter, name: str) -> str:
@@ -109,17 +109,16 @@ def bridge_consul(
     store the copy of an instance.
     """
 
-    def with_token(headers: dict[str, str]) -> Callable[[str, str], Server]:
-        def server(url: str, login: str) -> Server:
-            if login:
-                raise click.UsageError("Consul's API takes a token, and no user in an address")
-            return Server(f"{url}/v1", headers)
-
-        return server
+    def server(headers: dict[str, str], url: str, login: str) -> Server:
+        if login:
+            raise click.UsageError("Consul's API takes a token, and no user in an address")
+        return Server(f"{url}/v1", headers)
 
     our_tls, their_tls = tls_of(files)
-    theirs = access(name, "Consul", source, their_tls, with_token(consul_headers(consul_token)))
-    ours = access(OURS, "Coordinator", target, our_tls, with_token(token_headers(token)))
+    theirs = access(
+        name, "Consul", source, their_tls, partial(server, consul_headers(consul_token))
+    )
+    ours = access(OURS, "Coordinator", target, our_tls, partial(server, token_headers(token)))
     run(Consul, theirs, ours, ttl_s)
 
 

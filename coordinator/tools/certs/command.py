@@ -32,7 +32,7 @@ COMMON_NAME_BYTES_MAX = 64
 """The maximum size of a certificate's common name (RFC 5280, appendix A.1)."""
 
 
-def _checked(check: Callable[[str], None]) -> Callable[..., Any]:
+def _checked(check: Callable[[str], object]) -> Callable[..., Any]:
     """Returns a click callback that runs `check` on each value, and turns a ValueError into a usage error."""
 
     def callback(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
@@ -44,16 +44,6 @@ def _checked(check: Callable[[str], None]) -> Callable[..., Any]:
         return value
 
     return callback
-
-
-def _serial_numbers(
-    ctx: click.Context, param: click.Parameter, value: tuple[str, ...]
-) -> tuple[int, ...]:
-    """Reads positive numbers in hexadecimal, with or without colons."""
-    try:
-        return tuple(map(serial_number, value))
-    except ValueError as error:
-        raise click.BadParameter(visible(str(error))) from None
 
 
 def _check_user(name: str) -> None:
@@ -107,12 +97,7 @@ def certs() -> None:
 @force
 def ca_command(folder: Path, days: int, force: bool) -> None:
     """Creates the certificate authority (CA) that signs all other certificates in DIR."""
-    place = CertificateFolder(folder)
-    if not force:
-        place.refuse_existing(AUTHORITY)
-    issued = create_authority(days)
-    pair = place.store(AUTHORITY, issued, replace=force)
-    _report(pair.certificate, pair.key, f"{issued.expires:%Y-%m-%d}")
+    _store(CertificateFolder(folder), AUTHORITY, create_authority(days), force)
     click.echo("No node needs this key. It can sign any certificate: keep it in a safe place.")
 
 
@@ -226,8 +211,8 @@ def renew_command(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], 
         except ConfigError as error:
             click.echo(visible(f"{file}  not renewed: {error}"))
             continue
-        all_hosts = dict.fromkeys((*found.hosts, *(() if found.use is Use.USER else hosts)))
-        issued = authority.issue(found.use, found.name, tuple(all_hosts), days)
+        all_hosts = found.hosts + (() if found.use is Use.USER else hosts)
+        issued = authority.issue(found.use, found.name, all_hosts, days)
         CertificateFolder(file.parent).store(file.stem, issued, replace=True)
         click.echo(visible(f"{file}  valid until {issued.expires:%Y-%m-%d}"))
         renewed = True
@@ -247,19 +232,20 @@ def _describe(file: Path) -> Described:
 @click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(path_type=Path))
 @click.option(
     "--serial",
-    "serial_numbers",
+    "serials",
     multiple=True,
     metavar="HEX",
-    callback=_serial_numbers,
+    callback=_checked(serial_number),
     help="Revoke the certificate with this serial number, in hexadecimal as openssl prints it. Use this option if "
     "the certificate's file is lost.",
 )
-def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[int, ...]) -> None:
+def revoke_command(folder: Path, files: tuple[Path, ...], serials: tuple[str, ...]) -> None:
     """Revokes the certificate in each FILE by adding it to a certificate revocation list (CRL).
 
     The CRL is written to DIR/revoked.pem. Nodes refuse the listed certificates once you add the CRL to their CA files.
     `coordctl cert revoke` is an alternative that needs no CRL.
     """
+    serial_numbers = list(map(serial_number, serials))
     if not files and not serial_numbers:
         raise click.UsageError("name a FILE, or a serial number with --serial")
     changed = CertificateFolder(folder).revoke(files, serial_numbers)
@@ -271,7 +257,7 @@ def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[
 
 
 @certs.command("replace-authority", short_help="Replaces the authority of a running cluster.")
-@click.argument("folder", metavar="DIR", type=click.Path(path_type=Path))
+@in_folder
 @click.argument("step", type=click.Choice(("trust", "switch", "finish")))
 @click.option(
     "--context",
@@ -313,12 +299,11 @@ def _issue(
     place, file = CertificateFolder(folder), f"{kind}-{name}"
     if not force:
         place.refuse_existing(file)
-    authority = place.authority()
-    issued = authority.issue(Use[kind.upper()], name, tuple(dict.fromkeys(hosts)), days)
-    pair = place.store(file, issued, replace=force)
-    _report(pair.certificate, pair.key, f"{issued.expires:%Y-%m-%d}")
+    issued = place.authority().issue(Use[kind.upper()], name, hosts, days)
+    _store(place, file, issued, force)
 
 
-def _report(certificate: Path, key: Path, expires: str) -> None:
-    click.echo(visible(f"{certificate}  valid until {expires}"))
-    click.echo(visible(f"{key}  its private key"))
+def _store(place: CertificateFolder, name: str, issued: signing.Issued, force: bool) -> None:
+    pair = place.store(name, issued, replace=force)
+    click.echo(visible(f"{pair.certificate}  valid until {issued.expires:%Y-%m-%d}"))
+    click.echo(visible(f"{pair.key}  its private key"))

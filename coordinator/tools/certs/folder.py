@@ -94,10 +94,9 @@ class CertificateFolder:
         authority, file = self.authority(), self.path / REVOKED
         numbers = [*serial_numbers]
         for certificate in certificates:
+            content = read_file(certificate)
             try:
-                numbers.append(authority.serial_number_of(certificate.read_bytes()))
-            except OSError as error:
-                raise ConfigError(f"can't read {certificate}: {error.strerror}") from None
+                numbers.append(authority.serial_number_of(content))
             except ConfigError as error:
                 raise ConfigError(f"can't revoke {certificate}: {error}") from None
         lists = {each.issuer: text for text, each in self._lists()}

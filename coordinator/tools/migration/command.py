@@ -17,7 +17,7 @@ from coordinator.tools.consul_login import CONSUL_NODES, TOKEN, consul_headers, 
 from coordinator.tools.migration.report import Report
 from coordinator.tools.migration.systems import StoreError, Systems
 from coordinator.tools.migration.transfer import Options, Transfer
-from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
+from coordinator.tools.tls_options import Decorator, tls_for, tls_of, tls_options, together
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.certificates.tls import Secured, Tls, secured
 from coordinator_common.empty_arguments import MayBeEmpty
@@ -88,49 +88,43 @@ def side(system: str, option: str, text: str, tls: Tls, *, chroots: bool = False
         raise click.UsageError(f"{parsed.name}: {error}") from None
 
 
-def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Command], Command]:
+def options(system: str, *own: Decorator) -> Decorator:
     """Returns a decorator that adds the options common to all commands, and the system-specific options `own`."""
 
-    def add(command: Command) -> Command:
-        added: tuple[Callable[[Command], Command], ...] = (
-            tls_options(system),
-            *reversed(own),
-            click.option(
-                "--once",
-                is_flag=True,
-                help="Copy the data once, compare source and target, and exit. Without this option, the command "
-                "keeps copying later changes.",
-            ),
-            click.option(
-                "--overwrite",
-                is_flag=True,
-                help="Replace existing keys in the target, and delete keys that the source does not have. Without "
-                "this option, the command refuses to start if the target already has keys in the copied range, "
-                "and it never changes keys that other clients create there later.",
-            ),
-            click.option(
-                "--allow-deletions",
-                type=click.IntRange(min=0),
-                default=0,
-                metavar="COUNT",
-                help="Don't ask for confirmation if at most COUNT items are to be deleted from the target because the "
-                "source lacks them. By default, the command asks before it deletes more than 100 items of one "
-                "kind, such as keys. It also asks if no item of a kind would be left, or if it would delete "
-                "more than half of the items of a kind (and more than 10 items). "
-                "This guards against a source that is empty by mistake, or is "
-                "the wrong cluster.",
-            ),
-            click.option(
-                "--dry-run",
-                is_flag=True,
-                help="List what would be copied, changed, deleted and left out, and change nothing.",
-            ),
-        )
-        for option in added:
-            command = option(command)
-        return command
-
-    return add
+    return together(
+        click.option(
+            "--dry-run",
+            is_flag=True,
+            help="List what would be copied, changed, deleted and left out, and change nothing.",
+        ),
+        click.option(
+            "--allow-deletions",
+            type=click.IntRange(min=0),
+            default=0,
+            metavar="COUNT",
+            help="Don't ask for confirmation if at most COUNT items are to be deleted from the target because the "
+            "source lacks them. By default, the command asks before it deletes more than 100 items of one "
+            "kind, such as keys. It also asks if no item of a kind would be left, or if it would delete "
+            "more than half of the items of a kind (and more than 10 items). "
+            "This guards against a source that is empty by mistake, or is "
+            "the wrong cluster.",
+        ),
+        click.option(
+            "--overwrite",
+            is_flag=True,
+            help="Replace existing keys in the target, and delete keys that the source does not have. Without "
+            "this option, the command refuses to start if the target already has keys in the copied range, "
+            "and it never changes keys that other clients create there later.",
+        ),
+        click.option(
+            "--once",
+            is_flag=True,
+            help="Copy the data once, compare source and target, and exit. Without this option, the command "
+            "keeps copying later changes.",
+        ),
+        *own,
+        tls_options(system),
+    )
 
 
 PREFIX = click.option(

@@ -130,15 +130,7 @@ def force_command(
 @CLONE
 @REPLACE
 @ACCEPT_LOST_USERS
-def restore_command(
-    snapshot: str,
-    file: str | None,
-    bump_revision: int,
-    clone: bool,
-    replacing: bool,
-    accept_lost_users: bool,
-    **flags: Any,
-) -> None:
+def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags: Any) -> None:
     """Creates the data folder of one node of a new cluster from a snapshot FILE.
 
     Run this command for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision;
@@ -149,6 +141,7 @@ def restore_command(
     If the snapshot's cluster still runs, the command needs --clone or --replace, unless this node takes the address of
     one of its members.
     """
+    choices = {name: flags.pop(name) for name in ("clone", "replacing", "accept_lost_users")}
     # Skip the security check of the listening addresses. This command opens no port, and `serve` checks them later.
     flags["insecure"] = True
     if flags["cluster"]:
@@ -174,11 +167,9 @@ def restore_command(
             Path(snapshot),
             bump_revision,
             Path(settings.data_dir),
+            former_dir,
             chosen=chosen,
-            clone=clone,
-            replacing=replacing,
-            accept_lost_users=accept_lost_users,
-            former_dir=former_dir,
+            **choices,
         )
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator restore", snapshot)) from None

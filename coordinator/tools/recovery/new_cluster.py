@@ -1,8 +1,9 @@
 """Creates a new cluster from a snapshot of an old one, or from its last surviving member."""
 
+import contextlib
 import hashlib
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
@@ -97,8 +98,7 @@ def restore(
     or a file can't be read or written; DamageError if the snapshot is damaged.
     """
     source = open_snapshot(file) if isinstance(file, Path) else file
-    folder = open_for_owner(data_dir) if disk is None else MemberFolder(data_dir, disk)
-    try:
+    with _opened(data_dir, disk) as folder:
         names = folder.disk.names()
         if matching(DATA, names) or FOLDERS in names:
             raise ConfigError(
@@ -130,10 +130,6 @@ def restore(
             folder, identity, description, term, machine, revision_bump, before, clone=clone
         )
         return replace(member, revoked=repeated)
-    except OSError as error:
-        raise unusable(data_dir, error) from error
-    finally:
-        folder.release()
 
 
 def restore_as(
@@ -141,12 +137,12 @@ def restore_as(
     file: Path,
     revision_bump: int,
     data_dir: Path,
+    former_dir: Path | None = None,
     *,
     chosen: bool = False,
     clone: bool = False,
     replacing: bool = False,
     accept_lost_users: bool = False,
-    former_dir: Path | None = None,
 ) -> NewClusterMember:
     """Like `restore`, for the member and cluster that the settings name.
 
@@ -223,8 +219,7 @@ def force_new_cluster(
             f"the data folder {data_dir} belongs to member {identity.name!r}, not {name!r}: name the "
             "folder of this member"
         )
-    folder = open_for_owner(data_dir) if disk is None else MemberFolder(data_dir, disk)
-    try:
+    with _opened(data_dir, disk) as folder:
         found = read_identity(data_dir, folder.disk)
         assert found is not None
         data = MemberData(folder.disk, found)
@@ -247,10 +242,6 @@ def force_new_cluster(
         before = data.members
         note_ancestor(data_dir, folder.disk, machine)
         return _write_folder(folder, identity, description, term, machine, revision_bump, before)
-    except OSError as error:
-        raise unusable(data_dir, error) from error
-    finally:
-        folder.release()
 
 
 def force_as(settings: Settings) -> NewClusterMember:
@@ -264,6 +255,17 @@ def force_as(settings: Settings) -> NewClusterMember:
         known = (each.address for each in data.members.members if each.name == settings.name)
         address = next((each for each in known if has_moved(settings, each)), address)
     return force_new_cluster(data_dir, address, name=settings.name)
+
+
+@contextlib.contextmanager
+def _opened(data_dir: Path, disk: Disk | None) -> Iterator[MemberFolder]:
+    folder = open_for_owner(data_dir) if disk is None else MemberFolder(data_dir, disk)
+    try:
+        yield folder
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+    finally:
+        folder.release()
 
 
 def _write_folder(

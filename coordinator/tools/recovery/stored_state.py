@@ -109,11 +109,8 @@ class MemberData:
         recovery = recover(disk, owned=True)
         if recovery.lacks_entries:
             raise recovery.loss()
-        self._store, self.journal, self.newest = (
-            recovery.snapshots,
-            recovery.journal,
-            recovery.newest,
-        )
+        self._store, self.journal = recovery.snapshots, recovery.journal
+        self.newest = recovery.newest
         self.members = recovery.member_sets(identity.member_set).newest
 
     @property

@@ -81,7 +81,7 @@ def check_certificates(settings: Settings) -> None:
         files = settings.peer_tls_cert_file, settings.peer_tls_key_file, settings.peer_tls_ca_file
         PeerTls(settings.name, *map(Path, files))
         (revoked := RevokedByCluster()).update(read_remembered(Path(settings.data_dir)))
-        for own in parse_pem(_read(settings.peer_tls_cert_file))[:1]:
+        for own in parse_pem(content_of(settings.peer_tls_cert_file))[:1]:
             if revoked.include(own):
                 raise ConfigError(
                     f"the cluster has revoked {settings.peer_tls_cert_file}: create a new certificate"
@@ -112,7 +112,7 @@ def check_same_cluster(before: Settings, after: Settings) -> None:
 
     One of its CAs must have the same key as an installed CA, or one of the two must have signed the other.
     """
-    earlier, now = (_read(each.peer_tls_ca_file) for each in (before, after))
+    earlier, now = (content_of(each.peer_tls_ca_file) for each in (before, after))
     if earlier and now and not share_authority(earlier, now):
         raise ConfigError(
             "the folder belongs to another cluster, whose authority the other members don't know: check the folder, "
@@ -141,7 +141,7 @@ def with_revocations(trusted: bytes, earlier: Iterable[str | Path]) -> bytes:
     A CRL is appended if a CA in `trusted` has signed it, and it revokes a certificate that `trusted` does not revoke.
     """
     for file in earlier:
-        for found in _missing_lists(_read(file), trusted):
+        for found in _missing_lists(content_of(file), trusted):
             trusted += b"\n" * (not trusted.endswith(b"\n")) + found
     return trusted
 
@@ -150,7 +150,7 @@ def check_still_revoked(before: Settings, after: Settings) -> None:
     """Refuses new settings whose CA files would accept a certificate that the installed CA files revoke."""
     for setting in AUTHORITIES:
         old, new = getattr(before, setting), getattr(after, setting)
-        if _missing_lists(_read(old), _read(new)):
+        if _missing_lists(content_of(old), content_of(new)):
             raise ConfigError(
                 f"{setting}: {new} lacks certificates that are revoked in {old}: append its revocation list"
             )
@@ -184,5 +184,6 @@ def _certificates(content: bytes) -> list[x509.Certificate]:
         return []
 
 
-def _read(file: str | Path) -> bytes:
+def content_of(file: str | Path) -> bytes:
+    """Returns the content of a file, or nothing if there is no such file. Raises OSError."""
     return Path(file).read_bytes() if Path(file).is_file() else b""

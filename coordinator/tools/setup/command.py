@@ -3,6 +3,7 @@
 import os
 import shlex
 import sys
+from functools import partial
 from pathlib import Path
 
 import click
@@ -40,26 +41,20 @@ ALLOW_OUTAGE = click.option(
 )
 
 
-setup_dir = click.option(
+_dir = partial(
+    click.option,
     "--dir",
     "folder",
     type=click.Path(path_type=Path),
     default="setup",
     show_default=True,
-    help="The folder that `coordinator init` wrote.",
 )
+setup_dir = _dir(help="The folder that `coordinator init` wrote.")
 
 
 @click.command("init", short_help="Prepares a cluster with TLS and authentication.")
 @click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
-@click.option(
-    "--dir",
-    "folder",
-    type=click.Path(path_type=Path),
-    default="setup",
-    show_default=True,
-    help="The folder to create for the cluster's certificates and settings.",
-)
+@_dir(help="The folder to create for the cluster's certificates and settings.")
 @click.option(
     "--alias",
     "aliases",
@@ -242,14 +237,7 @@ def switch(environment: str | None, allow_outage: bool) -> None:
 @CLONE
 @REPLACE
 @ACCEPT_LOST_USERS
-def restore(
-    snapshot: str,
-    cluster: str | None,
-    bump_revision: int,
-    clone: bool,
-    replacing: bool,
-    accept_lost_users: bool,
-) -> None:
+def restore(snapshot: str, cluster: str | None, bump_revision: int, **choices: bool) -> None:
     """Restarts the installed node with the data of a snapshot FILE. If FILE is `-`, standard input is read.
 
     Run this command on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is
@@ -258,16 +246,8 @@ def restore(
     """
     source = sys.stdin.buffer if snapshot == "-" else Path(snapshot)
     try:
-        echo_lines(
-            Service().restore(
-                source,
-                bump_revision,
-                parse_cluster("--cluster", cluster or ""),
-                clone=clone,
-                replacing=replacing,
-                accept_lost_users=accept_lost_users,
-            )
-        )
+        members = parse_cluster("--cluster", cluster or "")
+        echo_lines(Service().restore(source, bump_revision, members, **choices))
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator systemd restore", snapshot)) from None
 

@@ -168,8 +168,7 @@ def _fill(
     (admin.path / CONTEXT).write_text(json.dumps(context, indent=2) + "\n")
     for machine in machines:
         own = CertificateFolder(folder / machine.name)
-        hosts = tuple(dict.fromkeys((machine.host, *aliases)))
-        issued = authority.issue(Use.NODE, machine.name, hosts, CERTIFICATE_DAYS)
+        issued = authority.issue(Use.NODE, machine.name, (machine.host, *aliases), CERTIFICATE_DAYS)
         own.store(f"node-{machine.name}", issued)
         shutil.copy(trusted, own.path)
         (own.path / SETTINGS).write_text(_settings(machine, machines, certificate_optional))

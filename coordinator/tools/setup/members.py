@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-from cryptography import x509
 
 from coordinator.errors import ConfigError
 from coordinator.naming import is_wildcard, split_address
 from coordinator.settings.core import Member, Settings
+from coordinator.tools.certs.authority import describe
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
 from coordinator_common.certificates.tls import Tls, secured
@@ -226,9 +226,6 @@ def takes_part(status: cluster_pb2.StatusResponse | None) -> bool:
 
 def _host_in(certificate: Path) -> str | None:
     """Returns a host name or IP address for which a certificate is valid, or None."""
-    for extension in x509.load_pem_x509_certificate(certificate.read_bytes()).extensions:
-        if isinstance(names := extension.value, x509.SubjectAlternativeName):
-            for name in names:
-                if isinstance(name, x509.DNSName | x509.IPAddress):
-                    return str(name.value).replace("*", "any")
-    return None
+    return next(
+        (host.replace("*", "any") for host in describe(certificate.read_bytes()).hosts), None
+    )

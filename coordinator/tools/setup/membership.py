@@ -16,7 +16,7 @@ from pathlib import Path
 from coordinator.errors import ConfigError
 from coordinator.naming import split_address
 from coordinator.settings.core import Member
-from coordinator.tools.certs.authority import Use, describe
+from coordinator.tools.certs.authority import Authority, Use, describe
 from coordinator.tools.certs.folder import (
     ADMIN,
     CERTIFICATE_DAYS,
@@ -69,7 +69,7 @@ class Setup:
         for machine in machines:
             if machine.name not in self._nodes():
                 self._check_free(machine.name)
-        CertificateFolder(self._admin).authority()
+        authority = CertificateFolder(self._admin).authority()
         yield from look_up([each for each in machines if each.name not in self._nodes()])
         for machine in machines:
             if machine.name not in members:
@@ -78,7 +78,7 @@ class Setup:
                 self._cluster.change("MemberAdd", request)
                 yield f"Added {machine.name} as a learner."
             if machine.name not in self._nodes():
-                model = self._write_folder(machine, members)
+                model = self._write_folder(machine, members, authority)
                 yield f"Wrote {self._folder / machine.name}, with the settings of {model}."
         new = [each for each in machines if not members.get(each.name, _NO_MEMBER).voter]
         steps = [
@@ -210,7 +210,9 @@ class Setup:
     def _hosts(self, name: str) -> Sequence[str]:
         return describe(read_file(self._folder / name / f"node-{name}.pem")).hosts
 
-    def _write_folder(self, machine: Machine, members: dict[str, cluster_pb2.Member]) -> str:
+    def _write_folder(
+        self, machine: Machine, members: dict[str, cluster_pb2.Member], authority: Authority
+    ) -> str:
         """Creates a new node's folder from an existing node's folder, and returns the name of the existing node.
 
         The settings are copied because some of them must be equal on all nodes.
@@ -218,17 +220,11 @@ class Setup:
         models = [name for name in self._nodes() if name in members]
         if not models:
             raise ConfigError(f"no member has a folder in {self._folder}")
-        model, own = (
-            self._folder / models[0],
-            {name_for_tls(_host(each.peer_address)) for each in members.values()},
-        )
+        model = self._folder / models[0]
+        own = {name_for_tls(_host(each.peer_address)) for each in members.values()}
         shared = set.intersection(*(set(self._hosts(name)) for name in models))
-        hosts = tuple(dict.fromkeys((machine.host, *sorted(shared - own))))
-        issued = (
-            CertificateFolder(self._admin)
-            .authority()
-            .issue(Use.NODE, machine.name, hosts, CERTIFICATE_DAYS)
-        )
+        hosts = machine.host, *sorted(shared - own)
+        issued = authority.issue(Use.NODE, machine.name, hosts, CERTIFICATE_DAYS)
         before = Machine(model.name, _host(members[model.name].peer_address))
         try:
             draft = Path(tempfile.mkdtemp(prefix=f".{machine.name}.", dir=self._folder))

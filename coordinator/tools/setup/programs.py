@@ -1,6 +1,6 @@
 """Examines the installations of Coordinator on a machine, and the command by which a systemd unit runs one.
 
-All functions raise ConfigError.
+Unless they say otherwise, the functions raise ConfigError.
 """
 
 import json
@@ -10,6 +10,7 @@ import re
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from coordinator.errors import ConfigError
 
@@ -45,17 +46,23 @@ class Release:
     format_max: int
 
 
+def run(*command: str | Path, **options: Any) -> subprocess.CompletedProcess[str]:
+    """Runs a command without input, and collects its output as text. Raises OSError."""
+    return subprocess.run(
+        command,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        errors="replace",
+        **options,
+    )
+
+
 def examine(python: Path, settings: Path) -> Release:
     """Returns the release installed for the interpreter `python`, and checks that it accepts the settings file."""
     try:
-        done = subprocess.run(
-            [python, "-P", "-c", _QUESTION, settings],
-            env={k: v for k, v in os.environ.items() if not k.startswith("COORDINATOR_")},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-        )
+        variables = {k: v for k, v in os.environ.items() if not k.startswith("COORDINATOR_")}
+        done = run(python, "-P", "-c", _QUESTION, settings, env=variables)
     except OSError as error:
         raise ConfigError(
             f"can't run {python}: {error.strerror}; name a virtual environment with Coordinator"
@@ -99,17 +106,8 @@ def check_readable(python: Path, user: str) -> None:
         # The first installation creates the user only after all checks have passed.
         uid, gid, groups = _NOBODY, _NOBODY, []
     try:
-        done = subprocess.run(
-            [python, "-P", "-c", "import sys, coordinator.cli; print(sys.base_prefix)"],
-            user=uid,
-            group=gid,
-            extra_groups=groups,
-            cwd="/",
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-        )
+        trial = "import sys, coordinator.cli; print(sys.base_prefix)"
+        done = run(python, "-P", "-c", trial, user=uid, group=gid, extra_groups=groups, cwd="/")
     except PermissionError:
         done = None
     if done is None or done.returncode:

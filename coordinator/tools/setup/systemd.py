@@ -9,7 +9,6 @@ import os
 import pwd
 import re
 import shutil
-import subprocess
 import sys
 import tarfile
 import tempfile
@@ -29,6 +28,7 @@ from coordinator.tools.recovery.render import receiver_lines, revocation_lines, 
 from coordinator.tools.recovery.stored_state import format_in
 from coordinator.tools.setup import checks, programs
 from coordinator.tools.setup.change import UNIT, Change, before_start, changing, command_of
+from coordinator.tools.setup.checks import content_of
 from coordinator.tools.setup.folders import BACKUP_DIR, SETTINGS, SETTINGS_DIR, TRUSTED
 from coordinator.tools.setup.members import ANYWAY, Members, takes_part
 from coordinator.tools.setup.settings_text import cluster_in, with_cluster
@@ -97,7 +97,6 @@ class Service:
         self, files: Mapping[str, bytes], *, rejoin: bool, force: bool, allow_outage: bool = False
     ) -> list[str]:
         """Installs and starts the node. Existing settings are replaced only with `force`."""
-        _check_machine()
         with self._changing("install the node") as change:
             if rejoin and change.running:
                 raise ConfigError(
@@ -107,7 +106,7 @@ class Service:
             with contextlib.suppress(ConfigError):
                 before = checks.settings_in(self.settings_dir)
             wanted, kept = self._choose(files, before, force=force)
-            changed = {file: new for file, new in wanted.items() if _content(file) != new}
+            changed = {file: new for file, new in wanted.items() if content_of(file) != new}
             lines = _report_kept(kept, has_effect=bool(changed) or rejoin)
             restart = _needs_restart(changed, force=force)
             self._check(wanted, before, rejoin=rejoin, allow_outage=allow_outage)
@@ -181,7 +180,7 @@ class Service:
         if not force and trusted.exists():
             keys = {file.name for file in self.settings_dir.glob("node-*.key")}
             other_node = bool(keys) and keys.isdisjoint(files)
-            if other_node or not checks.share_authority(files[TRUSTED], _content(trusted)):
+            if other_node or not checks.share_authority(files[TRUSTED], content_of(trusted)):
                 raise ConfigError(
                     f"{self.settings_dir} belongs to another node or cluster: check the folder and the host, or "
                     "replace it with --force"
@@ -192,7 +191,7 @@ class Service:
         text = files[UNIT].decode(errors="replace")
         if programs.program_in(text) == f"{COMMANDS_DIR}/coordinator":
             # Keep the installed interpreter, because only `switch` may change the version.
-            python = programs.python_in(_content(unit).decode(errors="replace"))
+            python = programs.python_in(content_of(unit).decode(errors="replace"))
             program = _program() if python is None else programs.program_of(str(python))
             text = programs.with_program(text, program)
         wanted[unit] = text.encode()
@@ -249,8 +248,8 @@ class Service:
         The other members would then refuse that certificate too.
         """
         with checks.staged(_by_name(wanted), self.settings_dir) as (after, _):
-            new = _content(Path(after.tls_cert_file))
-            if not new or new == _content(Path(before.tls_cert_file)):
+            new = content_of(after.tls_cert_file)
+            if not new or new == content_of(before.tls_cert_file):
                 return
             if Members(before, after).status() is None and Members(before).status() is not None:
                 raise ConfigError(
@@ -263,16 +262,12 @@ class Service:
         snapshot: Path | BinaryIO,
         revision_bump: int,
         cluster: tuple[Member, ...] = (),
-        *,
-        clone: bool = False,
-        replacing: bool = False,
-        accept_lost_users: bool = False,
+        **choices: bool,
     ) -> list[str]:
         """Restarts the node as a member of a new cluster from a snapshot.
 
-        If `cluster` is given, it replaces the installed setting `cluster`.
+        If `cluster` is given, it replaces the installed setting `cluster`. `choices` are passed to `restore_as`.
         """
-        _check_machine()
         with self._changing("restore the node") as change, contextlib.ExitStack() as stack:
             settings, account = self._installed(), _account()
             if cluster:
@@ -299,14 +294,7 @@ class Service:
             warn_of_newer_data(snapshot, settings)
             # The node keeps running until the snapshot has been verified.
             member = restore_as(
-                settings,
-                snapshot,
-                revision_bump,
-                restored,
-                chosen=bool(cluster),
-                clone=clone,
-                replacing=replacing,
-                accept_lost_users=accept_lost_users,
+                settings, snapshot, revision_bump, restored, None, chosen=bool(cluster), **choices
             )
             stack.close()
             # Refuse to repeat a restore: the node would return as the same member, but without its votes and the
@@ -332,7 +320,6 @@ class Service:
 
     def uninstall(self) -> list[str]:
         """Stops a node that is no longer a member, and deletes its files. An interrupted run can be repeated."""
-        _check_machine()
         with self._changing("uninstall the node"):
             settings, unit, lines = self._installed(), self.units_dir / UNIT, []
             Members(settings).check_removed()
@@ -359,7 +346,6 @@ class Service:
 
         The setting `hold_format` is turned on, so that the data stays readable by the previous release.
         """
-        _check_machine()
         with self._changing("switch the version") as change:
             settings, file = self._installed(), self.units_dir / UNIT
             unit = file.read_text(errors="replace")
@@ -392,6 +378,7 @@ class Service:
 
     @contextlib.contextmanager
     def _changing(self, what: str) -> Iterator[Change]:
+        _check_machine()
         folder = self.settings_dir.with_name(f".{self.settings_dir.name}-change")
         with _reported(what), contextlib.ExitStack() as stack:
             try:
@@ -402,7 +389,7 @@ class Service:
                 ) from None
             # This drop-in lets systemd complete or undo an interrupted change. Add it first, so that it is in place
             # before any other file changes, and is the last file to be undone.
-            if _content(self._drop_in("change")) != (content := before_start(folder)):
+            if content_of(self._drop_in("change")) != (content := before_start(folder)):
                 change.put(self._drop_in("change"), content, 0o644)
             yield change
 
@@ -424,7 +411,7 @@ class Service:
             ) from None
 
     def _notifies(self) -> bool:
-        return b"Type=notify" in _content(self.units_dir / UNIT).splitlines()
+        return b"Type=notify" in content_of(self.units_dir / UNIT).splitlines()
 
     def _installed(self) -> Settings:
         if not (self.settings_dir / SETTINGS).exists():
@@ -496,10 +483,6 @@ def _by_name(files: Mapping[Path, bytes]) -> dict[str, bytes]:
     return {file.name: content for file, content in files.items()}
 
 
-def _content(file: Path) -> bytes:
-    return file.read_bytes() if file.is_file() else b""
-
-
 def _owner(file: Path, account: pwd.struct_passwd) -> tuple[int, int]:
     """Returns the uid and gid for a file that the service must be able to read.
 
@@ -557,16 +540,9 @@ def _systemctl(*arguments: str, check: bool = True) -> bool:
 def _run(*command: str, check: bool = True) -> bool:
     """Returns whether a command succeeded."""
     with _reported(f"run {command[0]}"):
-        done = subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            # Let the child inherit the pipe from `change._watched`. The process that cleans up after an interrupted
-            # change then waits for this child to exit too.
-            close_fds=False,
-        )
+        # Let the child inherit the pipe from `change._watched`. The process that cleans up after an interrupted change
+        # then waits for this child to exit too.
+        done = programs.run(*command, close_fds=False)
     if check and done.returncode:
         raise ConfigError(f"`{' '.join(command)}` failed: {' '.join(done.stderr.split())}")
     return not done.returncode
