@@ -5,6 +5,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -182,15 +183,12 @@ def list_flags(stale: float | None) -> None:
                 rows.append(describe(found, evaluated_s))
     for name, fault in table.faults.items():
         report_fault(name, fault)
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"flags": rows})
-    else:
-        for row in rows:
-            if row["switched_off"] and row["status"] == "off":
-                row["status"] = SWITCHED_OFF
-        columns = ("key", "type", "status", "gets", "evaluated")
-        printer.table(columns, ([row[column] for column in columns] for row in rows))
+    columns = ("key", "type", "status", "gets", "evaluated")
+    shown = (
+        row | {"status": SWITCHED_OFF} if row["switched_off"] and row["status"] == "off" else row
+        for row in rows
+    )
+    options().printer.listing("flags", rows, columns, map(itemgetter(*columns), shown))
 
 
 def is_stale(client: Client, found: Flag, evaluated_s: float | None, before_s: float) -> bool:

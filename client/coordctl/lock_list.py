@@ -40,11 +40,8 @@ def locks(text: str) -> None:
         partial = not rights_of(client).allow(Access.READ, b"", prefix=True)
     found = [lock for page in pages for lock in page["locks"]]
     incomplete = any(page["incomplete"] for page in pages)
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"locks": found, "incomplete": incomplete, "partial": partial})
-    else:
-        printer.table(COLUMNS, (row for lock in found for row in _rows(lock)))
+    rows = (row for lock in found for row in _rows(lock))
+    options().printer.listing("locks", found, COLUMNS, rows, incomplete=incomplete, partial=partial)
     for lock in found:
         if (more := lock["holders"] + (lock["waiting"] or 0) - len(lock["contenders"])) > 0:
             print_error(f"{lock['name']} has {more:,} more holders or waiters than are listed")

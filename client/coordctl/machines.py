@@ -39,15 +39,14 @@ def list_machines() -> None:
                 break
             request.page_token = reply.next_page_token
     printer = options().printer
-    if printer.as_json:
-        printer.json({"machines": list(map(machine_json, found)), "partial": reply.partial})
-        return
     rows = (
         (m.address, " ".join(m.names), m.instances, m.healthy, m.draining, "yes" * m.drained)
         for m in found
     )
-    printer.table(MACHINE_FIELDS, rows)
-    if reply.partial:
+    printer.listing(
+        "machines", map(machine_json, found), MACHINE_FIELDS, rows, partial=reply.partial
+    )
+    if reply.partial and not printer.as_json:
         print_error(PARTIAL)
 
 

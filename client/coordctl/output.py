@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
-from itertools import islice
+from itertools import batched, chain
 from typing import Any
 
 from rich.cells import cell_len
@@ -95,11 +95,19 @@ class Printer:
                 self.line(line)
 
     def listing(
-        self, name: str, items: Iterable[Json], columns: Sequence[str], rows: Iterable[Row]
+        self,
+        name: str,
+        items: Iterable[Json],
+        columns: Sequence[str],
+        rows: Iterable[Row],
+        **more: Any,
     ) -> None:
-        """Prints a list: `items` as the JSON field `name` if `as_json` is set, and otherwise `rows` as a table."""
+        """Prints a list: `items` as the JSON field `name` if `as_json` is set, and otherwise `rows` as a table.
+
+        `more` are further fields of the JSON document.
+        """
         if self.as_json:
-            self.json({name: list(items)})
+            self.json({name: list(items), **more})
         else:
             self.table(columns, rows)
 
@@ -110,27 +118,21 @@ class Printer:
         width_max: int = PADDED_WIDTH_MAX,
     ) -> None:
         """Prints a header and one line per row. Prints the first rows of a long table before it reads the others."""
-        remaining = iter(rows)
+        parts = batched(rows, TABLE_PART_ROWS, strict=False)
         header = [column.upper() for column in columns]
         widths = [cell_len(title) for title in header]
-        header_printed = False
-        while True:
-            shown = [
-                ["" if cell is None else visible(str(cell)) for cell in row]
-                for row in islice(remaining, TABLE_PART_ROWS)
-            ]
+        # A table without rows has a header, too.
+        for number, part in enumerate(chain([next(parts, ())], parts)):
+            shown = [["" if cell is None else visible(str(cell)) for cell in row] for row in part]
             for row in shown:
                 for i, cell in enumerate(row):
                     if widths[i] < (width := cell_len(cell)) <= width_max:
                         widths[i] = width
-            if not header_printed:
+            if not number:
                 self.line(_padded(header, widths), style="bold")
-                header_printed = True
             for row in shown:
                 print(_padded(row, widths))
             sys.stdout.flush()
-            if len(shown) < TABLE_PART_ROWS:
-                return
 
     def raw(self, value: bytes, newline: bool) -> None:
         """Writes the bytes of a value unchanged."""

@@ -5,6 +5,7 @@ import re
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import click
@@ -55,6 +56,9 @@ def exact_size(size_bytes: int) -> int | str:
     return f"{size_bytes // factor}{unit}" if unit and size_bytes else size_bytes
 
 
+_count_option = partial(click.option, type=count, metavar="N")
+
+
 def named[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Adds the two arguments that identify a quota: the word `prefix` or `user`, and then that prefix or user name."""
     command = click.argument("name", type=arguments.key)(command)
@@ -79,9 +83,7 @@ def quota() -> None:
 
 @quota.command("set")
 @named
-@click.option(
-    "--keys", type=count, metavar="N", help="The maximum number of keys below the prefix."
-)
+@_count_option("--keys", help="The maximum number of keys below the prefix.")
 @click.option(
     "--size",
     "size_bytes",
@@ -89,20 +91,10 @@ def quota() -> None:
     metavar="BYTES",
     help="The maximum total size of the keys and values below the prefix, such as 50MiB.",
 )
-@click.option(
-    "--sessions", type=count, metavar="N", help="The maximum number of the user's open sessions."
-)
-@click.option(
-    "--watches",
-    type=count,
-    metavar="N",
-    help="The maximum number of the user's watches on each node.",
-)
-@click.option(
-    "--writes-per-s",
-    type=count,
-    metavar="N",
-    help="The maximum number of the user's writes per second through each node.",
+@_count_option("--sessions", help="The maximum number of the user's open sessions.")
+@_count_option("--watches", help="The maximum number of the user's watches on each node.")
+@_count_option(
+    "--writes-per-s", help="The maximum number of the user's writes per second through each node."
 )
 def set_quota(kind: str, name: bytes, **given: int | str | None) -> None:
     """Sets limits for a prefix or a user. Limits that you omit are unchanged; the value `none` removes a limit."""

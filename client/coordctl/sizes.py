@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Iterator
 from heapq import nlargest
+from itertools import groupby
 
 import click
 
@@ -51,17 +52,13 @@ class Measurement:
             self._request.start.CopyFrom(self.page.next)
 
     def __iter__(self) -> Iterator[PrefixSize]:
-        size = None
-        for page in self._pages():
-            for part in page.prefixes:
-                if size is None or size.prefix != part.prefix:
-                    if size is not None:
-                        yield size
-                    size = PrefixSize(prefix=part.prefix)
-                    self.count += 1
+        parts = (part for page in self._pages() for part in page.prefixes)
+        for prefix, group in groupby(parts, lambda part: part.prefix):
+            size = PrefixSize(prefix=prefix)
+            for part in group:
                 _add(size, part)
-                _add(self.total, part)
-        if size is not None:
+            _add(self.total, size)
+            self.count += 1
             yield size
 
 

@@ -48,11 +48,9 @@ def subscribers(service: str | None) -> None:
             name, items = "subscribers", reply.subscribers
             rows = list(map(partial(_row, service_names(client), service), items))
     missing, printer = dict(sorted(reply.coverage.missing.items())), options().printer
-    if printer.as_json:
-        coverage = {"missing": missing, "not_seen": reply.coverage.not_seen}
-        printer.json({name: list(map(_json, items)), "total": reply.total, "coverage": coverage})
-    else:
-        printer.table(columns, rows)
+    coverage = {"missing": missing, "not_seen": reply.coverage.not_seen}
+    printer.listing(name, map(_json, items), columns, rows, total=reply.total, coverage=coverage)
+    if not printer.as_json:
         print_error(reply.coverage.not_seen)
     if reply.total > len(items):
         warn(f"these are the first {len(items)} of {reply.total}")

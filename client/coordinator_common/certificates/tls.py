@@ -191,7 +191,7 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
             trust(context, tls.ca_file)
         except ssl.SSLError, OSError:
             raise InvalidArgument(
-                f"there is no certificate in PEM in {_name(tls.ca_file)}"
+                f"there is no certificate in PEM in {os.fspath(tls.ca_file)}"
             ) from None
     if tls.cert_file is not None and tls.key_file is not None:
         try:
@@ -199,7 +199,7 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
             context.load_cert_chain(tls.cert_file, tls.key_file, password="")
         except ssl.SSLError, OSError:
             raise InvalidArgument(
-                f"{_name(tls.cert_file)} and {_name(tls.key_file)} are not a certificate and its key, "
+                f"{os.fspath(tls.cert_file)} and {os.fspath(tls.key_file)} are not a certificate and its key, "
                 "in PEM and without a password"
             ) from None
     return context
@@ -218,10 +218,6 @@ def _trust_public_authorities(context: ssl.SSLContext) -> None:
         context.load_default_certs()
 
 
-def _name(file: File) -> str:
-    return os.fspath(file)
-
-
 def _read(file: File) -> bytes:
     if not isinstance(file, str | os.PathLike):
         raise InvalidArgument(f"{validation.shown(file)} is not the name of a file")
@@ -231,4 +227,4 @@ def _read(file: File) -> bytes:
             return opened.read().removeprefix(codecs.BOM_UTF8)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
-        raise InvalidArgument(f"can't read {_name(file)}: {reason}") from None
+        raise InvalidArgument(f"can't read {os.fspath(file)}: {reason}") from None
