@@ -9,7 +9,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.features.configuration import jobs
 from coordinator.features.configuration.preview import Preview, preview
-from coordinator.features.configuration.reading import check_size, may_read, run, visible_keys
+from coordinator.features.configuration.reading import entries_in, may_read, run, visible_keys
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.reviews import Review, Writes, line_of
@@ -118,9 +118,7 @@ async def check_writes(call: HttpCall, writes: Writes) -> None:
 
 def _entries(node: UserNode, application: str) -> dict[bytes, bytes]:
     """Returns those keys of an application that the user may read, with their values. Raises RequestError."""
-    kvs = visible_keys(node, prefix_of(application))
-    check_size(kvs)
-    return {kv.key: kv.value for kv in kvs}
+    return dict(entries_in(visible_keys(node, prefix_of(application))))
 
 
 async def _review(
@@ -165,8 +163,7 @@ async def preview_writes(
             if node.rights.missing(Range(with_prefix(prefix.encode()))) is not None:
                 gaps.append(f"Documents below {prefix} that you may not read are left out.")
             kvs += visible_keys(node, prefix)
-        check_size(kvs)
-        found = await run(call, preview, application, writes, [(kv.key, kv.value) for kv in kvs])
+        found = await run(call, preview, application, writes, entries_in(kvs))
     except RequestError as error:
         return Preview(gaps=[f"The merged values can't be compared: {error.message}"])
     found.gaps += gaps

@@ -1,28 +1,32 @@
 """The endpoints of the HTTP API for configuration. To change a document, a client writes its key."""
 
+from collections.abc import Sequence
+from functools import partial
 from typing import Annotated, Any, cast
 
-from aiohttp import web
-from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+from aiohttp import hdrs, web
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType, json
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration import jobs
+from coordinator.features.configuration.kept_answers import (
+    FAULTS_OF_DOCUMENTS,
+    Answer,
+    KeptAnswers,
+    answer_of,
+)
+from coordinator.features.configuration.last_valid import last_valid, latest_changes
 from coordinator.features.configuration.preview import profiles_by_label
 from coordinator.features.configuration.reading import (
     check_size,
+    entries_in,
     may_read,
-    read_entries,
+    newest_revision,
     readable_keys,
     run,
     selectors_of,
     visible_keys,
-)
-from coordinator.features.configuration.shared_merges import (
-    SharedMerges,
-    Version,
-    copy_of,
-    merge_version,
 )
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions, ETag, etag_of_keys
@@ -262,9 +266,9 @@ async def list_profiles(call: HttpCall, query: ApplicationPath) -> ProfileNames:
     kvs = readable_keys(call.node, prefix_of(query.application))
     if query.application != SHARED:
         kvs += visible_keys(call.node, prefix_of(SHARED))
-    check_size(kvs)
-    entries = [(kv.key, kv.value) for kv in kvs]
-    return ProfileNames(labels=await run(call, profiles_by_label, query.application, entries))
+    return ProfileNames(
+        labels=await run(call, profiles_by_label, query.application, entries_in(kvs))
+    )
 
 
 class MergedQuery(Struct, kw_only=True):
@@ -356,8 +360,8 @@ class Merged(Struct, kw_only=True):
 class MergedReads:
     """Serves merged configurations, also to long polls."""
 
-    def __init__(self) -> None:
-        self._merges = SharedMerges()
+    def __init__(self, kept: KeptAnswers) -> None:
+        self._kept = kept
         self.endpoint = Endpoint(
             "GET",
             "/config/{application}/merged",
@@ -381,52 +385,76 @@ class MergedReads:
         conditions, resolve = Conditions.of(call.request), not query.placeholders
         profiles, program = jobs.profiles_in(query.profile), Program(early=query.next)
         request = Request((query.application,), profiles, query.label, program, query.platform)
-        await call.read(local=query.local)
-        if query.wait:
-            version = await self._wait(call, request, resolve, conditions, query.wait)
-        else:
-            found = read_entries(call.node, request)
-            version = await merge_version(call, found, request, resolve, query.masks)
-        if version is None:
-            return web.Response(status=304, headers=_own_tag(conditions))
-        headers = {"ETag": f'"{version.tag}"'}
-        if conditions.known(version.tag):
-            return web.Response(status=304, headers=headers)
-        merged = Merged(
-            revision=version.revision,
-            sources=version.sources,
-            # `jobs.merged` has already encoded these two fields as JSON.
-            properties=cast(Any, Raw(version.properties)),
-            settings=cast(Any, Raw(version.settings)),
+        question = (
+            query.application,
+            profiles,
+            query.label,
+            query.platform,
+            query.next,
+            resolve,
+            query.masks,
         )
-        return Reply(merged, headers=headers)
-
-    async def _wait(
-        self, call: HttpCall, request: Request, resolve: bool, conditions: Conditions, wait_s: int
-    ) -> Version | None:
-        """Returns a version that is new to the caller, or None if there is none in time. Raises RequestError."""
-        shared, starting = self._merges.of(request, resolve), conditions.none_match is None
-        news: Version | None = None
+        merge = partial(_merge, call, request, resolve, query.masks)
+        get = partial(self._kept.get, call, request, patient=bool(query.wait))
+        answer: Answer | None = None
         fault: RequestError | None = None
 
-        async def is_news(revision: int) -> bool:
-            nonlocal news, fault
-            outcome = await shared.reach(call, revision)
-            # A program that is starting gets no earlier version, which may be from before its documents existed.
-            fault = outcome.fault if starting else None
-            if fault is None and outcome.valid and not conditions.known(outcome.valid.tag):
-                news = outcome.valid
-            return news is not None
+        async def is_news(_: int) -> bool:
+            nonlocal answer, fault
+            answer = fault = None
+            try:
+                answer = await get(question, merge)
+            except RequestError as error:
+                if error.reason not in FAULTS_OF_DOCUMENTS:
+                    raise
+                # A program that is starting gets no earlier version, which may be from before its documents existed.
+                if not query.wait or conditions.none_match is None:
+                    fault = error
+                else:
+                    search = partial(last_valid, call.node, request, merge)
+                    answer = await get((last_valid, question), search, read=latest_changes)
+            return answer is not None and not conditions.known(answer.tag)
 
+        await call.read(local=query.local)
         now = call.node.state.revision
-        if not await is_news(now):
+        if not await is_news(now) and query.wait:
             keys, *also = selectors_of(request)
             await wait_for_news(
-                call.node, keys, now + 1, wait_s, waiting=call.waiting(), is_news=is_news, also=also
+                call.node,
+                keys,
+                now + 1,
+                query.wait,
+                waiting=call.waiting(),
+                is_news=is_news,
+                also=also,
             )
         if fault is not None:
-            raise copy_of(fault)
-        return news
+            raise fault
+        if answer is None:
+            return web.Response(status=304, headers=_own_tag(conditions))
+        headers = {"ETag": f'"{answer.tag}"'}
+        if conditions.known(answer.tag):
+            return web.Response(status=304, headers=headers)
+        return answer.body.response(
+            call.node.user, {**headers, hdrs.CONTENT_TYPE: "application/json"}
+        )
+
+
+async def _merge(
+    call: HttpCall, request: Request, resolve: bool, masks: bool, kvs: Sequence[KeyValue]
+) -> Answer:
+    """Returns the encoded `Merged` for these keys. Raises RequestError."""
+    tag, sources, properties, settings = await run(
+        call, jobs.tagged_merge, entries_in(kvs), request, resolve, masks
+    )
+    merged = Merged(
+        revision=newest_revision(kvs),
+        sources=sources,
+        # `jobs.merged` has already encoded these two fields as JSON.
+        properties=cast(Any, Raw(properties)),
+        settings=cast(Any, Raw(settings)),
+    )
+    return await answer_of(json.encode(merged), tag)
 
 
 def _own_tag(conditions: Conditions) -> dict[str, str]:

@@ -6,6 +6,7 @@ from coordinator.features.configuration.changes import CHANGES
 from coordinator.features.configuration.checking import CHECKING, check_writes
 from coordinator.features.configuration.effect import Effects
 from coordinator.features.configuration.endpoints import ENDPOINTS, MergedReads
+from coordinator.features.configuration.kept_answers import KeptAnswers
 from coordinator.features.configuration.overview import Overview
 from coordinator.features.configuration.programs import Programs
 from coordinator.features.configuration.rollback import ROLLBACK
@@ -21,14 +22,14 @@ from coordinator_common.configuration.keys import ROOT
 
 def setup(host: Host) -> None:
     """Registers the endpoints, and the task that ends the rollouts of deleted documents."""
-    system = host.acting_as(SYSTEM).node
+    system, kept = host.acting_as(SYSTEM).node, KeptAnswers()
     programs = (*Programs(system).endpoints, *Effects(system).endpoints, *Uses(system).endpoints)
     host.shared(JsonApi).add(
         (*ENDPOINTS, *CHANGES, *ROLLBACK, *CHECKING, *programs, *Overview().endpoints)
     )
-    host.shared(JsonApi).add([MergedReads().endpoint])
+    host.shared(JsonApi).add([MergedReads(kept).endpoint])
     host.shared(WriteChecks).add(ROOT.encode(), check_writes)
-    SpringGateway(host)
+    SpringGateway(host, kept)
     host.task(
         "configuration: end rollouts", partial(end_orphaned_rollouts, system), leader_only=True
     )

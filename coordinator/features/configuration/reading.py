@@ -1,8 +1,7 @@
 """Reads configuration documents from this member's state, and runs the parsing and merging jobs of `jobs.py`."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
 from coordinator.access.user_node import UserNode
@@ -30,15 +29,6 @@ LIMIT_S = 30.0
 PAGE_KEYS = 5000
 PAGED_KEYS_MAX = 50_000
 """The most keys of one application that are read in pages. A transaction can still compare that many as a range."""
-
-
-@dataclass(frozen=True)
-class Found:
-    """The stored configuration keys and values of the applications that a request names."""
-
-    entries: Entries
-    revision: int
-    """The revision of the most recently written key, or 0 if there are no keys."""
 
 
 def read_keys(node: Node, prefix: str) -> tuple[KeyValue, ...]:
@@ -91,7 +81,7 @@ def selectors_of(request: Request) -> list[Selector]:
     return [with_prefix(prefix_of(name).encode()) for name in request.all_applications]
 
 
-def read_entries(node: Node, request: Request, revision: int = 0) -> Found:
+def read_stored(node: Node, request: Request, revision: int = 0) -> list[KeyValue]:
     """Returns the keys from which a program gets its configuration, as of one revision. Raises RequestError.
 
     Revision 0 means the current revision.
@@ -101,9 +91,18 @@ def read_entries(node: Node, request: Request, revision: int = 0) -> Found:
         kvs += read_all(node, selector, revision)
         if len(kvs) > (most := 2 * node.limits.import_keys_max):
             raise too_large("the number of keys", len(kvs), most)
+    return kvs
+
+
+def entries_in(kvs: Sequence[KeyValue]) -> Entries:
+    """Returns keys as a job takes them. Raises RequestError if they are too large."""
     check_size(kvs)
-    newest = max((kv.mod_revision for kv in kvs), default=0)
-    return Found([(kv.key, kv.value) for kv in kvs], newest)
+    return [(kv.key, kv.value) for kv in kvs]
+
+
+def newest_revision(kvs: Iterable[KeyValue]) -> int:
+    """Returns the revision of the most recently written key, or 0 if there are no keys."""
+    return max((kv.mod_revision for kv in kvs), default=0)
 
 
 def check_size(kvs: Iterable[KeyValue]) -> None:

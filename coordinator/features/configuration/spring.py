@@ -8,25 +8,29 @@ A label exists for each application separately. Labels of the shared documents (
 an application that has no keys of its own. One request may name 200 combinations of applications, profiles and labels.
 """
 
-import asyncio
-import hashlib
 import re
+from collections.abc import Callable, Hashable, Sequence
 from urllib.parse import unquote
 
-from aiohttp import ETag, web
+from aiohttp import hdrs, web
 
 from coordinator.access.browsers import HEADERS
 from coordinator.errors import RequestError, Status
 from coordinator.features.configuration import spring_answers as answers
-from coordinator.features.configuration.reading import read_entries, run
+from coordinator.features.configuration.kept_answers import Answer, KeptAnswers, answer_of
+from coordinator.features.configuration.reading import (
+    entries_in,
+    newest_revision,
+    run,
+    selectors_of,
+)
 from coordinator.features.configuration.spring_answers import Asked
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.failures import failure
 from coordinator.http_framework.json_api import JsonApi
 from coordinator.plugins.interface import Caller, Host
 from coordinator.state.commands import Range
-from coordinator.state.view import with_prefix
-from coordinator_common.configuration.keys import prefix_of
+from coordinator.state.model import KeyValue
 
 PREFIX = "/spring"
 WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"
@@ -35,14 +39,16 @@ WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"
 SPLITS_MAX = 8
 """How many of the last dashes in `APPLICATION-PROFILES.yml` are tried as the separator before the profiles."""
 
+_BINARY = "application/octet-stream"
 _MERGED = re.compile(r"(.+-[^-]*)\.(yml|yaml|json|properties)")
 
 
 class SpringGateway:
     """Serves everything below `/spring`."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, kept: KeptAnswers) -> None:
         """Registers the routes."""
+        self._kept = kept
         self._rest = host.shared(JsonApi)
         self._freshness = host.node.freshness
         self._rest.site.open_route("GET", f"{PREFIX}/actuator/health", self._health)
@@ -71,48 +77,57 @@ class SpringGateway:
 
     async def _find(self, call: HttpCall, parts: list[str]) -> web.Response:
         """Returns the response for a path."""
+        accepted = call.request.headers.get("Accept", "")
+        resolve = call.request.query.get("resolvePlaceholders", "true").lower() != "false"
         merged = _MERGED.fullmatch(parts[-1]) if parts else None
         if merged is not None and len(parts) <= 2:
-            asked = await _split(call, merged[1], parts[0] if len(parts) == 2 else None)
-            return await self._merged(call, asked, merged[2])
+            asked = await _split(call, self._kept, merged[1], parts[0] if len(parts) == 2 else None)
+            _, media_type = answers.WRITERS[merged[2]]
+            return await self._answer(call, media_type, answers.merged, asked, merged[2], resolve)
         with_default = "useDefaultLabel" in call.request.query
         if len(parts) > (2 if with_default else 3):
             name, profiles, *rest = parts
             label = None if with_default else rest.pop(0)
-            return await self._file(call, Asked(name, profiles, label), "/".join(rest))
+            asked, raw = Asked(name, profiles, label), _BINARY in accepted
+            media_type = _BINARY if raw else "text/plain"
+            return await self._answer(
+                call, media_type, answers.file, asked, "/".join(rest), raw, resolve
+            )
         if len(parts) not in (2, 3):
             raise RequestError(
                 Status.NOT_FOUND,
                 "PATH_NOT_FOUND",
                 f"there is nothing here; try {PREFIX}/APPLICATION/PROFILE",
             )
-        return await self._environment(call, Asked(*parts))
+        for_spring = WITH_ORIGINS in accepted
+        media_type = WITH_ORIGINS if for_spring else "application/json"
+        return await self._answer(call, media_type, answers.environment, Asked(*parts), for_spring)
 
-    async def _environment(self, call: HttpCall, asked: Asked) -> web.Response:
-        found = read_entries(call.node, asked.requests[0])
-        for_spring = WITH_ORIGINS in call.request.headers.get("Accept", "")
-        body = await run(
-            call, answers.environment, found.entries, asked, found.revision, for_spring
+    async def _answer(
+        self,
+        call: HttpCall,
+        media_type: str,
+        job: Callable[..., bytes],
+        asked: Asked,
+        *options: Hashable,
+    ) -> web.Response:
+        """Returns the body that a job builds, or status 304 if the client already has it."""
+
+        async def build(kvs: Sequence[KeyValue]) -> Answer:
+            version = (newest_revision(kvs),) if job is answers.environment else ()
+            return await answer_of(await run(call, job, entries_in(kvs), asked, *version, *options))
+
+        answer = await self._kept.get(call, asked.requests[0], (job, asked, options), build)
+        headers = {"ETag": f'"{answer.tag}"'}
+        if any(each.value in (answer.tag, "*") for each in call.request.if_none_match or ()):
+            return web.Response(status=304, headers=headers)
+        charset = "; charset=utf-8" if media_type == "text/plain" else ""
+        return answer.body.response(
+            call.node.user, {**headers, hdrs.CONTENT_TYPE: media_type + charset}
         )
-        return await _tagged(call.request, body, WITH_ORIGINS if for_spring else "application/json")
-
-    async def _merged(self, call: HttpCall, asked: Asked, format: str) -> web.Response:
-        found = read_entries(call.node, asked.requests[0])
-        resolve = _wants_placeholders_resolved(call.request)
-        body = await run(call, answers.merged, found.entries, asked, format, resolve)
-        return await _tagged(call.request, body, answers.WRITERS[format][1])
-
-    async def _file(self, call: HttpCall, asked: Asked, path: str) -> web.Response:
-        found = read_entries(call.node, asked.requests[0])
-        raw = "application/octet-stream" in call.request.headers.get("Accept", "")
-        resolve = _wants_placeholders_resolved(call.request)
-        body = await run(call, answers.file, found.entries, asked, path, raw, resolve)
-        return await _tagged(
-            call.request, body, "application/octet-stream" if raw else "text/plain"
-        )
 
 
-async def _split(call: HttpCall, name: str, label: str | None) -> Asked:
+async def _split(call: HttpCall, kept: KeptAnswers, name: str, label: str | None) -> Asked:
     """Splits `APPLICATION-PROFILES` into its two parts, both of which may contain dashes. Raises RequestError.
 
     As in Spring's server, the name is normally split at its last dash. An earlier dash is used if the resulting
@@ -122,10 +137,10 @@ async def _split(call: HttpCall, name: str, label: str | None) -> Asked:
     usual, *others = (Asked(name[:at], name[at + 1 :], label) for at in dashes[:SPLITS_MAX])
     if not others:
         return usual
-    first = await _evidence(call, usual)
+    first = await _evidence(call, kept, usual)
     if first.application and first.profile:
         return usual
-    found = {asked: await _evidence(call, asked) for asked in others}
+    found = {asked: await _evidence(call, kept, asked) for asked in others}
     for asked, each in found.items():
         if each.application and each.profile:
             return asked
@@ -144,33 +159,16 @@ async def _split(call: HttpCall, name: str, label: str | None) -> Asked:
     return usual
 
 
-async def _evidence(call: HttpCall, asked: Asked) -> answers.Evidence:
+async def _evidence(call: HttpCall, kept: KeptAnswers, asked: Asked) -> answers.Evidence:
     try:
         request = asked.requests[0]
     except RequestError:
         return answers.Evidence()
-    prefixes = (with_prefix(prefix_of(name).encode()) for name in request.all_applications)
-    if any(call.node.rights.missing(Range(keys)) is not None for keys in prefixes):
+    if any(call.node.rights.missing(Range(keys)) is not None for keys in selectors_of(request)):
         return answers.Evidence()
-    return await run(call, answers.evidence, read_entries(call.node, request).entries, asked)
-
-
-def _wants_placeholders_resolved(request: web.Request) -> bool:
-    return request.query.get("resolvePlaceholders", "true").lower() != "false"
-
-
-async def _tagged(request: web.Request, body: bytes, media_type: str) -> web.Response:
-    """Returns a response with an entity tag, or status 304 if the client already has this body."""
-    # Hash a large body in a thread. hashlib releases the GIL, so the event loop keeps running.
-    small = len(body) < 1 << 20
-    digest = hashlib.sha256(body) if small else await asyncio.to_thread(hashlib.sha256, body)
-    tag = ETag(digest.hexdigest()[:32])
-    known = any(each.value in (tag.value, "*") for each in request.if_none_match or ())
-    response = web.Response(
-        body=None if known else body,
-        status=304 if known else 200,
-        content_type=None if known else media_type,
-        charset="utf-8" if media_type == "text/plain" and not known else None,
+    return await kept.get(
+        call,
+        request,
+        (answers.evidence, asked),
+        lambda kvs: run(call, answers.evidence, entries_in(kvs), asked),
     )
-    response.etag = tag
-    return response

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from coordinator.access import tokens
-from coordinator.features.configuration import jobs, shared_merges
+from coordinator.features.configuration import jobs, kept_answers, last_valid
 from coordinator.state.commands import (
     ChangePassword,
     Compact,
@@ -19,7 +19,6 @@ from coordinator.state.commands import (
 )
 from coordinator.state.results import TxnResult
 from coordinator_common.configuration.rollouts import NextVersion
-from coordinator_common.configuration.sources import Request
 from tests.support.waiting import soon
 from tests.unit.gateways.rest.conftest import Reply, Rest, change
 from tests.unit.gateways.rest.users import with_users
@@ -117,7 +116,7 @@ async def test_a_caller_gets_the_last_valid_version_that_it_has_missed(rest, com
 
 @pytest.mark.ci
 async def test_the_answers_after_the_time_is_up(rest: Rest, monkeypatch) -> None:
-    monkeypatch.setattr(shared_merges, "EARLIER_VERSIONS_MAX", 0)
+    monkeypatch.setattr(last_valid, "EARLIER_VERSIONS_MAX", 0)
     tag = await first_tag(rest)
     await write(rest, {PROD: "b: ["})
     known, starting = await asyncio.gather(
@@ -139,7 +138,7 @@ async def test_callers_share_their_merges(rest: Rest, merges: list[object]) -> N
 
 
 async def test_a_dropped_result_is_merged_again(rest: Rest, merges, monkeypatch) -> None:
-    monkeypatch.setattr(shared_merges, "KEPT_BYTES_MAX", 0)
+    monkeypatch.setattr(kept_answers, "KEPT_BYTES_MAX", 0)
     (poll,) = await polls(rest, If_None_Match=await first_tag(rest))
     assert (await rest.get("/config/shop/merged?wait=1")).json["settings"] == {"a": 1}
     before = len(merges)
@@ -147,16 +146,6 @@ async def test_a_dropped_result_is_merged_again(rest: Rest, merges, monkeypatch)
     assert len(merges) == before + 1
     await write(rest, {PROD: "b: 2"})
     assert (await poll).json["settings"] == {"a": 1, "b": 2}
-
-
-def test_a_result_that_fits_takes_no_look_at_the_others(monkeypatch) -> None:
-    looks, merges = [], shared_merges.SharedMerges()
-    monkeypatch.setattr(shared_merges, "KEPT_BYTES_MAX", 1000)
-    monkeypatch.setattr(shared_merges, "_size_bytes", lambda outcome: looks.append(outcome) or 0)
-    kept = [merges.of(Request((f"app{number}",)), True) for number in range(100)]
-    for _ in range(150):
-        merges.make_room(10)
-    assert len(looks) == len(kept)
 
 
 @pytest.mark.ci
