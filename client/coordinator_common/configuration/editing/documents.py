@@ -90,8 +90,8 @@ def edited(format: str, content: bytes, edit: Edit) -> bytes:
         raise CannotEdit(BELOW_A_VALUE)
     wanted = [_values(each) for each in parts]
     wanted[part] = _expected(parts[part], format, edit)
-    # A section that is written as several flat names is removed entry by entry.
-    for _ in range(len(old) if edit.removes else 1):
+    # A section that is written both nested and as flat names takes a second round, which removes the flat names.
+    for _ in range(min(len(old), 2) if edit.removes else 1):
         content = _rewritten(format, content, part, edit)
         try:
             after = list(read_properties(format, content))

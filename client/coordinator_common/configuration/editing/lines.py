@@ -39,18 +39,20 @@ def edit_properties(text: str, part: int, edit: Edit) -> str:
     found = _find(keys, edit)
     if any(key.endswith("[]") and edit.path[:-1] == _path(key[:-2]) for key in keys.values()):
         raise CannotEdit("its list is written on one line")
-    if found is not None and edit.removes:
-        sources[found] = ""
+    if found and edit.removes:
+        for index in found:
+            sources[index] = ""
         return "".join(sources)
     # Escapes of the form \uXXXX also suit programs that read `.properties` files as Latin-1.
     value = javaproperties.join_key_value("", edit.value or "", separator="")
     value = re.sub(r"\\(.)", lambda m: m[1] if m[1] in ":=#!" and m.start() else m[0], value)
-    if found is None:
+    if not found:
         return _inserted(sources, end, f"{javaproperties.escape(edit.name)}={value}")
-    head = HEAD.match(sources[found])
+    (index,) = found
+    head = HEAD.match(sources[index])
     assert head is not None
-    line_end = "\n" if sources[found].endswith("\n") else ""
-    sources[found] = f"{head[0]}{'' if head[1] else '='}{value}{line_end}"
+    line_end = "\n" if sources[index].endswith("\n") else ""
+    sources[index] = f"{head[0]}{'' if head[1] else '='}{value}{line_end}"
     return "".join(sources)
 
 
@@ -61,15 +63,16 @@ def edit_env(text: str, part: int, edit: Edit) -> str:
     bindings = list(parse_stream(io.StringIO(text)))
     sources = [each.original.string for each in bindings]
     found = _find({index: each.key for index, each in enumerate(bindings) if each.key}, edit)
-    if found is None:
+    if not found:
         return _inserted(sources, len(sources), f"{edit.name}={_quoted(edit.value or '', '')}")
-    source = sources[found]
-    if edit.removes:
-        # The parser counts the blank lines before an entry as a part of it.
-        sources[found] = source[: source.rfind("\n", 0, len(source) - len(source.lstrip())) + 1]
-    elif old := _VARIABLE.fullmatch(source):
-        value = _quoted(edit.value, old["value"][:1]) or ('""' if "#" in old["tail"] else "")
-        sources[found] = f"{old['head']}{old['equals'] or '='}{value}{old['tail']}"
+    for index in found:
+        source = sources[index]
+        if edit.removes:
+            # The parser counts the blank lines before an entry as a part of it.
+            sources[index] = source[: source.rfind("\n", 0, len(source) - len(source.lstrip())) + 1]
+        elif old := _VARIABLE.fullmatch(source):
+            value = _quoted(edit.value, old["value"][:1]) or ('""' if "#" in old["tail"] else "")
+            sources[index] = f"{old['head']}{old['equals'] or '='}{value}{old['tail']}"
     return "".join(sources)
 
 
@@ -85,8 +88,8 @@ def _path(key: str) -> tuple[str, ...]:
     return path_of(steps_of(key))
 
 
-def _find(keys: dict[int, str], edit: Edit) -> int | None:
-    """Returns the index of the property's entry. For a removal, an entry below that name counts too."""
+def _find(keys: dict[int, str], edit: Edit) -> list[int]:
+    """Returns the index of the property's entry. Without one, a removal gets those of all entries below the name."""
     wanted = edit.path
     found = [index for index, key in keys.items() if _path(key) == wanted]
     if len(found) > 1:
@@ -95,7 +98,7 @@ def _find(keys: dict[int, str], edit: Edit) -> int | None:
         found = [
             index for index, key in keys.items() if is_within(_path(key.removesuffix("[]")), wanted)
         ]
-    return found[0] if found else None
+    return found
 
 
 def _inserted(sources: Sequence[str], index: int, line: str) -> str:

@@ -105,7 +105,12 @@ class _Editor:
             below = exact or [each for each in found if is_within(each.path, wanted)]
             if not below:
                 raise CannotEdit(_MARKED)
-            return self._remove(below[0])
+            # Begin at the end, so that the positions of the other entries stay valid.
+            for each in reversed(below):
+                self.text = self._remove(each)
+                if each.parent.entries[-1] is each.entry:
+                    each.parent.entries.pop()
+            return self.text
         if exact:
             return self._replace(exact[0], edit.value)
         above = [(each, rest) for each in found if (rest := edit.steps_below(each.path))]

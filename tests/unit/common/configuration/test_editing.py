@@ -307,3 +307,20 @@ def test_a_value_in_a_part_for_the_profile_does_not_count_as_unset() -> None:
     editor = editor_of("prod", files | {"prod.yml": "db: own\n"})
     editor.apply(Edit("db", removes=True), as_typed=True)
     assert "part 2" in "".join(editor.warnings())
+
+
+@pytest.mark.parametrize(
+    ("format", "line", "frame", "left"),
+    [
+        ("properties", "m.k%d=1\n", "%sz=1\n", "z=1\n"),
+        ("env", "m.k%d=1\n", "%sz=1\n", "z=1\n"),
+        ("yaml", "m.k%d: 1\n", "m: {a: 1}\n%s# kept\nz: 1\n", "# kept\nz: 1\n"),
+        ("json", ', "m.k%d": 1', '{"z": 1%s}', '{"z": 1}'),
+        ("toml", "m.k%d = 1\n", "%sz = 1\n", "z = 1\n"),
+    ],
+)
+def test_a_section_of_flat_names_is_removed_without_a_parse_for_each(format, line, frame, left):
+    content = frame % "".join(line % number for number in range(20))
+    read_properties.cache_clear()
+    assert edited(format, content.encode(), Edit("m", removes=True)) == left.encode()
+    assert read_properties.cache_info().misses <= 3
