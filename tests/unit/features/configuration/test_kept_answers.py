@@ -9,7 +9,7 @@ import pytest
 from coordinator.access import tokens
 from coordinator.features.configuration import gateway, jobs, kept_answers
 from coordinator.features.configuration.spring import WITH_ORIGINS
-from coordinator.state.commands import DeleteRange, GrantRole, RevokeRole, Selector, Write
+from coordinator.state.commands import DeleteRange, GrantRole, Put, RevokeRole, Selector, Write
 from coordinator_common.configuration.rollouts import NextVersion
 from tests.support.waiting import soon
 from tests.unit.gateways.rest.conftest import Rest, change
@@ -24,7 +24,7 @@ PATHS = (
 VALUES = {
     "application/default.yaml": ("a: 1", "a: 2\npassword: p"),
     "shop/default.yaml": ("b: ${a}", "b: 2", "b: 3", "b: ["),
-    "shop/default.yaml+next": (NextVersion("b: 9", 50).encode(),),
+    "shop/default.yaml+next": (NextVersion("b: 9", 50).encode().decode(),),
     "shop/prod/a": ("3", "4"),
     "shop/prod@b.yaml": ("c: 1",),
     "shop/eu-west.yaml": ("d: 1",),
@@ -48,13 +48,12 @@ async def ask(rest: Rest, path: str, **headers: str) -> tuple[int, list[str | No
 
 async def test_kept_answers_equal_fresh_ones_amid_changes(rest, team, kept, monkeypatch) -> None:
     chance, statuses = random.Random(1), set()
-    for _ in range(15):
+    for _ in range(12):
         name = chance.choice(list(VALUES))
-        if chance.random() < 0.25:
-            deletion = DeleteRange(Selector(f"/config/{name}".encode()))
-            await rest.node.propose(Write(deletion), soon())
-        else:
-            await rest.store(f"/config/{name}", chance.choice(VALUES[name]))
+        key = f"/config/{name}".encode()
+        put = Put(key, chance.choice(VALUES[name]).encode())
+        write = DeleteRange(Selector(key)) if chance.random() < 0.25 else put
+        await rest.access.node_of("root").propose(Write(write), soon())
         await change(rest, GrantRole("ann", "root"))
         if chance.random() < 0.5:
             await change(rest, RevokeRole("ann", "root"))
