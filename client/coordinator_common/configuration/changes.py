@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from coordinator_common.budget import CHARACTERS_PER_STEP, spend
 from coordinator_common.configuration.documents import read_properties
 from coordinator_common.configuration.keys import FILES, place_of
-from coordinator_common.configuration.names import Name
+from coordinator_common.configuration.names import written_of
 from coordinator_common.configuration.pushes import is_record
 from coordinator_common.configuration.rollouts import NEXT, read_next
 from coordinator_common.configuration.text import InvalidDocument, decode
@@ -117,7 +117,7 @@ def _values(format: str, content: bytes) -> dict[tuple[int, str], str]:
     The result is keyed by section number (in YAML, `---` separates sections) and property name.
     """
     return {
-        (number, name): (isinstance(name, Name) and name.written) or repr(value)
+        (number, name): written_of(name) or repr(value)
         for number, part in enumerate(read_properties(format, content))
         for name, value in part.items()
     }

@@ -274,7 +274,7 @@ def _key(key: str, format: str) -> tuple[str, Steps]:
 
 def merged_name(path: Steps, entry: SourceProperty) -> str:
     """Returns the name of a property after merging, which may use another source's spelling of the same name."""
-    if [step.text for step in path] == [step.text for step in entry.steps]:
+    if path == entry.steps or [step.text for step in path] == [step.text for step in entry.steps]:
         return entry.name
     return make_name(join(path), path)
 

@@ -1,13 +1,13 @@
 """Merges a program's configuration sources, and replaces `${…}` placeholders in the values."""
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
 from coordinator_common.configuration.documents import merged_name
-from coordinator_common.configuration.names import Name, canonical
+from coordinator_common.configuration.names import canonical, steps_of, written_of
 from coordinator_common.configuration.placeholders import (
     Circle,
     Missing,
@@ -74,8 +74,8 @@ class Merged:
         """All values by their flat names. Raises InvalidDocument."""
         return {name: self.value_of(entry) for name, entry in self.winners.items()}
 
-    def masked(self) -> dict[str, str]:
-        """Returns the texts of all values by their flat names, with secrets masked. Raises InvalidDocument.
+    def masked(self, names: Iterable[str] | None = None) -> dict[str, str]:
+        """Returns the texts of all or some values by flat name, with secrets masked. Raises InvalidDocument.
 
         A placeholder makes two names share a secret, so it is masked under both.
         """
@@ -83,11 +83,14 @@ class Merged:
         spelled = {canonical(name): entry.value for name, entry in self.winners.items()}
         for name, entry in self.winners.items():
             # In a list of names and values, as Kubernetes has them, the name is in another field.
-            labels = (spelled.get(canonical(f"{name[:-5]}{each}")) for each in ("name", "key"))
-            is_named = name.endswith(".value") and any(is_secret(str(each)) for each in labels)
+            is_named = name.endswith(".value") and any(
+                is_secret(str(spelled.get(canonical(name[:-5] + each)))) for each in ("name", "key")
+            )
             if is_named:
-                hidden.add(canonical(name))
-            value = entry.value if is_named or is_secret(name) else None
+                # A placeholder has only the text of the name, whose steps may differ, as for the YAML key `on`.
+                hidden |= {canonical(name), canonical(str(name))}
+            is_copy = isinstance(entry.value, str) and entry.value.startswith("${")
+            value = entry.value if is_copy and (is_named or is_secret(name)) else None
             while isinstance(value, str) and (copy := _COPY.fullmatch(value)):
                 source = canonical(copy[1])
                 value = None if source in hidden else spelled.get(source)
@@ -95,17 +98,20 @@ class Merged:
 
         def hide(name: str, value: Leaf) -> Leaf:
             text = text_of(value)
-            if text and canonical(name) in hidden and not text.startswith(("${", "{cipher}")):
+            if (
+                text
+                and hidden
+                and canonical(name) in hidden
+                and not text.startswith(("${", "{cipher}"))
+            ):
                 return MASK
             return value if (masked := mask(name, text)) == text else masked
 
         # Placeholders are filled with masked values, and the result is masked for its own name and shape.
-        resolver = Resolver(
-            {name: hide(name, self._text(entry)) for name, entry in self.winners.items()},
-            exact={each.name: hide(each.name, self._text(each)) for each in reversed(self.entries)},
-        )
+        resolver = self._resolver(lambda name: None, shown=hide)
         found = {}
-        for name, entry in self.winners.items():
+        for name in self.winners if names is None else names:
+            entry = self.winners[name]
             value = entry.value
             if self._resolve and isinstance(value, str) and "${" in value:
                 value = hide(name, self._text(entry))
@@ -126,24 +132,29 @@ class Merged:
         found: dict[str, Any] = values_of(self._tree, value_of or self.value_of)
         return found
 
-    def hidden_in(self, source: Source) -> dict[str, Source]:
-        """Returns the properties of a source that other sources override, each with the source that wins."""
+    def hidden_in(self, source: Source, names: Container[str] | None = None) -> dict[str, Source]:
+        """Returns those of a source's properties, or of `names`, that other sources override, each with the winner."""
         won = set(self.winners.values())
+        lost = [
+            (entry, _with_parents(entry.name))
+            for entry in self.entries
+            if self.sources[entry.rank] is source
+            and entry not in won
+            and entry.value not in (None, {})
+            and (names is None or entry.name in names)
+        ]
         # An element of a list is also overridden by any source that overrides the list.
         below: dict[str, int] = {}
-        for entry in self.winners.values():
-            for name in _with_parents(entry.name):
-                below[name] = min(entry.rank, below.get(name, entry.rank))
+        tops = {parents[-1] for _, parents in lost}
+        for entry in self.winners.values() if lost else ():
+            if steps_of(entry.name)[0].canonical.partition(".")[0] in tops:
+                for name in _with_parents(entry.name):
+                    below[name] = min(entry.rank, below.get(name, entry.rank))
         found = {}
-        for entry in self.entries:
-            if (
-                self.sources[entry.rank] is source
-                and entry not in won
-                and entry.value not in (None, {})
-            ):
-                ranks = (below[name] for name in _with_parents(entry.name) if name in below)
-                if (rank := next(ranks, entry.rank)) < entry.rank:
-                    found[str(entry.name)] = self.sources[rank]
+        for entry, parents in lost:
+            ranks = (below[name] for name in parents if name in below)
+            if (rank := next(ranks, entry.rank)) < entry.rank:
+                found[str(entry.name)] = self.sources[rank]
         return found
 
     def value_of(self, entry: SourceProperty) -> Leaf:
@@ -178,7 +189,7 @@ class Merged:
 
     def written(self, entry: SourceProperty) -> str | None:
         """Returns the spelling of a value that the document has as no text, such as `1.10` or `no`; else None."""
-        return entry.name.written if self._as_written and isinstance(entry.name, Name) else None
+        return written_of(entry.name) if self._as_written else None
 
     def missing_in(self, entry: SourceProperty) -> Missing:
         """Returns the unresolved placeholders in a property's value. Raises InvalidDocument."""
@@ -217,7 +228,7 @@ class Merged:
     @cached_property
     def resolver(self) -> Resolver:
         """The resolver that replaces placeholders by the values of the merged properties."""
-        return self._resolver(self._environment.get)
+        return self._resolver(self._environment.get, opener=self._opener)
 
     def certain_faults(self) -> dict[object, str]:
         """Returns the circles of placeholders and the gaps in lists that no environment variable can mend.
@@ -227,7 +238,7 @@ class Merged:
         found: dict[object, str] = {}
         for entry in self._merger.gaps:
             found[self.sources[entry.rank].place, entry.name] = str(self.gap_at(entry))
-        resolver = self._resolver(lambda name: "?")
+        resolver = self._resolver(lambda name: "?", opener=self._opener)
         for entry in self.winners.values():
             if isinstance(entry.value, str) and "${" in entry.value:
                 with suppress(InvalidDocument):
@@ -241,12 +252,12 @@ class Merged:
                         )
         return found
 
-    def _resolver(self, outside: Callable[[str], str | None]) -> Resolver:
+    def _resolver(self, outside: Callable[[str], str | None], **options: Any) -> Resolver:
         return Resolver(
             {name: self._text(entry) for name, entry in self.winners.items()},
             outside,
             {each.name: self._text(each) for each in reversed(self.entries)},
-            self._opener,
+            **options,
         )
 
     def _fill(self, resolver: Resolver, entry: SourceProperty) -> str:

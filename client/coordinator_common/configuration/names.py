@@ -46,8 +46,12 @@ class Step(NamedTuple):
     @property
     def canonical(self) -> str:
         """The normalised text, which is the same for all spellings of the step."""
-        relaxed = self.kind is Kind.WORD and len(self.text) <= REMEMBERED_LENGTH_MAX
-        return _canonical_word(self.text) if relaxed else self.text
+        text, kind, _ = self
+        return (
+            _canonical_word(text)
+            if kind is Kind.WORD and len(text) <= REMEMBERED_LENGTH_MAX
+            else text
+        )
 
     @property
     def position(self) -> int | None:
@@ -72,6 +76,11 @@ def make_name(text: str, steps: Steps, written: str | None = None) -> Name:
     name = Name(text)
     name.steps, name.written = steps, written
     return name
+
+
+def written_of(name: str) -> str | None:
+    """Returns the original text of the value that has this name, if the name carries one."""
+    return name.written if isinstance(name, Name) else None
 
 
 def steps_of(name: str) -> Steps:

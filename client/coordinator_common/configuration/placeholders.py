@@ -108,6 +108,7 @@ class Resolver:
         outside: Callable[[str], str | None] = lambda name: None,
         exact: Properties | None = None,
         opener: Opener | None = None,
+        shown: Callable[[str, Leaf], Leaf] = lambda name, value: value,
     ) -> None:
         """Creates a resolver for the merged `properties`. A placeholder without a value stays as it is.
 
@@ -115,7 +116,8 @@ class Resolver:
         all sources, each spelled as in its own source.
 
         `opener` opens sealed values. Without it, they stay sealed, and a placeholder for one stays if it is only a part
-        of a text, because nobody could open it there.
+        of a text, because nobody could open it there. `shown` turns the name and the value of a property into what a
+        placeholder gets for it.
         """
         self.missing = Missing()
         """The placeholders for which the last call of `fill` found no value."""
@@ -128,6 +130,7 @@ class Resolver:
         self._properties = properties
         self._outside = outside
         self._opener = opener
+        self._shown = shown
         self._known: dict[tuple[str, int], tuple[str, Missing]] = {}
         self._left = LENGTH_MAX
 
@@ -246,8 +249,8 @@ class Resolver:
                 raise Circle((*names, name))
             before, self.missing = self.missing, Missing()
             outer = self._current, self._current_name
-            self._current, self._current_name = value, name
-            text = self._fill(text_of(value), (*names, name))
+            self._current, self._current_name = self._shown(name, value), name
+            text = self._fill(text_of(self._current), (*names, name))
             self._current, self._current_name = outer
             self._known[key], self.missing = (text, self.missing), before
         text, missing = self._known[key]

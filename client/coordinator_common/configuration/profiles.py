@@ -41,6 +41,9 @@ _BEFORE_2_4 = "spring.profiles"
 _ACTIVE = "spring.profiles.active"
 _DEFAULT = "spring.profiles.default"
 _INCLUDE = "spring.profiles.include"
+_MAY_BE_CONDITION = re.compile(
+    "|".join(map("[-_]*".join, ("spring", "onprofile", "oncloudplatform"))), re.IGNORECASE
+).search
 _TOKEN = re.compile(r"\s*([()&|!]|[^()&|!\s]+)")
 
 
@@ -127,6 +130,8 @@ def check_conditions(part: Properties, *, alone: bool) -> None:
 
     Spring ignores a misspelt condition, so that all programs get the part. `alone` says that the document has no other.
     """
+    # Each name of interest has one of these words. Splitting all other names would take longer than parsing them.
+    part = {name: value for name, value in part.items() if _MAY_BE_CONDITION(name)}
     expected = not alone or any(map(is_condition, part))
     spellings: dict[str, str] = {}
     for name, value in part.items():

@@ -8,7 +8,7 @@ from coordinator_common.budget import spend
 from coordinator_common.configuration.documents import FORMATS, read_properties
 from coordinator_common.configuration.keys import FILES, Place, place_of
 from coordinator_common.configuration.merged import Merged
-from coordinator_common.configuration.names import Kind, Name, join, steps_of
+from coordinator_common.configuration.names import Kind, join, steps_of, written_of
 from coordinator_common.configuration.profiles import check_conditions
 from coordinator_common.configuration.rollouts import NEXT, read_next
 from coordinator_common.configuration.sources import Documents, Request
@@ -218,7 +218,9 @@ def _odd_numbers(content: bytes | None) -> dict[tuple[str, ...], str]:
     for name, _ in _properties("yaml", content):
         steps = steps_of(name)
         spend(len(steps))
-        texts = [(steps, name.written)] if isinstance(name, Name) and name.written else []
+        texts = [(steps, written)] if (written := written_of(name)) else []
+        if not texts and "[" not in name:
+            continue
         # The flat name has the number that a key stands for, and the step has the key's text.
         texts += (
             (steps[:end], step.text)
@@ -307,7 +309,10 @@ def _documents(place: Place, entries: Entries) -> Documents:
 
 def _hidden(place: Place, entries: Entries) -> dict[Place, list[str]]:
     """Returns the properties of a document that each other one of its profile overrides. Raises InvalidDocument."""
-    merged = Merged(_documents(place, entries).sources((place.profile,)), resolve=False)
+    sources = _documents(place, entries).sources((place.profile,))
+    if not sources or sources[0].place == place:
+        return {}
+    merged = Merged(sources, resolve=False)
     names: dict[Place, list[str]] = {}
     for source in merged.sources:
         for name, other in merged.hidden_in(source).items() if source.place == place else ():

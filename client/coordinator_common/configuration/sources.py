@@ -16,11 +16,11 @@ from coordinator_common.configuration.keys import (
     place_of,
 )
 from coordinator_common.configuration.names import (
-    Name,
     is_variable,
     letters_of,
     make_name,
     steps_of,
+    written_of,
 )
 from coordinator_common.configuration.placeholders import Assignment, Resolver
 from coordinator_common.configuration.profiles import (
@@ -68,7 +68,7 @@ class Source:
     part: int = 0
     """The number of the part, from 1, if the document has several parts, or 0 if it has only one."""
 
-    @property
+    @cached_property
     def title(self) -> str:
         """The name of the source."""
         return f"{self.place.title} (document #{self.part - 1})" if self.part else self.place.title
@@ -277,7 +277,7 @@ def with_assignments(sources: Sequence[Source]) -> list[Properties]:
                     text.earlier = earlier.get(text.variable)
         found[rank] = properties
         for name, value in properties.items():
-            earlier[name] = (name.written if isinstance(name, Name) else None) or value
+            earlier[name] = written_of(name) or value
     return found
 
 

@@ -146,6 +146,13 @@ class Merger:
         """
         found: dict[str, Tree] = {}
         for step, group in self._groups(cursors):
+            entry, at = group[0]
+            if len(group) == 1 and at == len(entry.steps):
+                # Most properties have no rival, and nothing below them.
+                spend(5)
+                self.winners.append(((*path, step), entry))
+                found[step.text] = entry
+                continue
             value, section = self._node(group, (*path, step))
             if value is None:
                 found[step.text] = section
@@ -194,16 +201,21 @@ class Merger:
         If sources spell a key differently, the spelling of the source with the lowest precedence is used.
         """
         spend(8 + 3 * len(cursors))
+        steps = [entry.steps[at] for entry, at in cursors]
         lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
-        pairs = list(zip(cursors, lengths, strict=True))
-        dotted = DottedKeys({_step(cursor, length).text for cursor, length in pairs})
+        if self.as_written or any("." in step.text for step in steps):
+            pairs = list(zip(cursors, lengths, strict=True))
+            dotted = DottedKeys({_step(*pair).text for pair in pairs})
+            lengths = [max(length, dotted.length(cursor)) for cursor, length in pairs]
+            steps = list(map(_step, cursors, lengths, strict=True))
         groups: dict[str, list[tuple[Step, Cursor]]] = {}
-        for cursor, length in pairs:
-            length = max(length, dotted.length(cursor))
-            step = _step(cursor, length)
+        for (entry, at), length, step in zip(cursors, lengths, steps, strict=True):
             key = step.text if self.as_written else step.canonical
-            groups.setdefault(key, []).append((step, (cursor[0], cursor[1] + length)))
+            groups.setdefault(key, []).append((step, (entry, at + length)))
         for group in groups.values():
+            if len(group) == 1:
+                yield group[0][0], [group[0][1]]
+                continue
             spellings = {(entry.rank, step.text) for step, (entry, _) in group}
             if len(spellings) == len({rank for rank, _ in spellings}):
                 yield group[-1][0], [cursor for _, cursor in group]

@@ -5,7 +5,7 @@ decides whether it runs there or on the event loop.
 """
 
 import hashlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import wraps
 
@@ -118,11 +118,13 @@ def merged(
     )
 
 
-def masked_values(found: Merged) -> dict[str, str]:
-    """Returns the masked texts of those values that have a secret, by name."""
+def masked_values(found: Merged, names: Iterable[str] | None = None) -> dict[str, str]:
+    """Returns the masked texts of those values that have a secret, by name. `names` limits the search."""
     spend(20 * len(found.winners))
-    texts = found.masked().items()
-    return {name: text for name, text in texts if text != text_of(found.properties[name])}
+    texts = found.masked(names).items()
+    return {
+        name: text for name, text in texts if text != text_of(found.value_of(found.winners[name]))
+    }
 
 
 def tagged_merge(

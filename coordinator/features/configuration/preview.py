@@ -5,7 +5,7 @@ result can reveal.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated, Any, NamedTuple
@@ -23,7 +23,7 @@ from coordinator_common.configuration.keys import (
     place_of,
 )
 from coordinator_common.configuration.merged import Merged
-from coordinator_common.configuration.names import Name
+from coordinator_common.configuration.names import written_of
 from coordinator_common.configuration.placeholders import text_of
 from coordinator_common.configuration.sources import Documents, Request, Source
 from coordinator_common.configuration.text import InvalidDocument
@@ -68,6 +68,10 @@ class ChangedValue(Struct, kw_only=True):
             description="The environment variables without which a Python program can't read the value after the write."
         ),
     ] = UNSET
+
+
+type _Spelled = dict[str, tuple[str, Any]]
+"""Values by name, each after the name that carries its spelling."""
 
 
 class _Value(NamedTuple):
@@ -217,11 +221,17 @@ def _compare(
         old, repairs = _merge(before, profile), False
     except InvalidDocument:
         old, repairs = Merged(()), True
-    before_write, after_write = _values(old), _values(new)
+    names = _suspects(
+        *(
+            {name: (each.name, each.value) for name, each in one.winners.items()}
+            for one in (old, new)
+        )
+    )
+    before_write, after_write = _values(old, names), _values(new, names)
     changed = _differing(before_write, after_write)
     places = sorted(written, key=lambda place: place.key)
     hidden = [each for place in places for each in _hidden(place, old, new)]
-    masks = [_masks(each) if changed else {} for each in (old, new)]
+    masks = [_masks(each, changed[:NAMES_MAX]) if changed else {} for each in (old, new)]
     return ProfileOutcome(
         changes=[
             _change(name, before_write.get(name, _Value()), after_write.get(name, _Value()), masks)
@@ -233,25 +243,40 @@ def _compare(
     )
 
 
-def _values(merged: Merged) -> dict[str, _Value]:
+def _suspects(old: _Spelled, new: _Spelled) -> list[str]:
+    """Returns the names that may have different values. Leaving out the others is quicker than comparing them."""
+    spend(len(old) + len(new))
+    found = []
+    for name in new | old:
+        (one, before), (other, after) = old.get(name, ("", None)), new.get(name, ("", None))
+        is_plain = "${" not in before if isinstance(before, str) else isinstance(before, int)
+        is_equal = type(before) is type(after) and before == after
+        if not (is_plain and is_equal and written_of(one) == written_of(other)):
+            found.append(name)
+    return found
+
+
+def _values(merged: Merged, names: Iterable[str]) -> dict[str, _Value]:
     return {
         name: _value(entry.name, merged.value_for_json(entry), merged.missing_in(entry).variables)
-        for name, entry in merged.winners.items()
+        for name in names
+        if (entry := merged.winners.get(name))
     }
 
 
 def _value(name: str, value: Any, variables: tuple[str, ...] = ()) -> _Value:
     """Returns a value with the spelling that its name carries. A fraction always has it, as JavaScript drops `.0`."""
-    text = name.written if isinstance(name, Name) else None
+    text = written_of(name)
     if text is None or (text == text_of(value) and not isinstance(value, float)):
         return _Value(value, UNSET, variables)
     return _Value(value, text, variables)
 
 
-def _masks(merged: Merged) -> dict[str, str]:
+def _masks(merged: Merged, names: list[str]) -> dict[str, str]:
     """Without placeholders, the reader can tell secrets by itself."""
     values = (entry.value for entry in merged.winners.values())
-    return masked_values(merged) if any("${" in str(each) for each in values) else {}
+    present = (name for name in names if name in merged.winners)
+    return masked_values(merged, present) if any("${" in str(each) for each in values) else {}
 
 
 def _change(name: str, before: _Value, after: _Value, masks: list[dict[str, str]]) -> ChangedValue:
@@ -281,18 +306,24 @@ def _differing(old: dict[str, _Value], new: dict[str, _Value]) -> list[str]:
 
 def _hidden(written: Place, old: Merged, new: Merged) -> list[tuple[str, str]]:
     """Returns the properties that change in the written document but are overridden, each with the key that wins."""
-    values: list[dict[str, _Value]] = []
+    own = [[each for each in one.sources[::-1] if each.place == written] for one in (old, new)]
+    spelled = [
+        {each[0]: each for part in parts for each in part.properties.items()} for parts in own
+    ]
+    names = _suspects(*spelled)
+    changed = dict.fromkeys(
+        _differing(
+            *({name: _value(*each[name]) for name in names if name in each} for each in spelled)
+        )
+    )
     winners: dict[str, Source | None] = {}
-    for merged in (old, new):
-        own: Sequence[Source] = [each for each in merged.sources[::-1] if each.place == written]
-        properties = (each for source in own for each in source.properties.items())
-        values.append({name: _value(name, value) for name, value in properties})
-        for source in own:
+    for merged, parts in zip((old, new), own, strict=True):
+        for source in parts if changed else ():
             spend(4 * len(merged.entries))
-            winners |= dict.fromkeys(source.properties) | merged.hidden_in(source)
+            winners |= dict.fromkeys(source.properties) | merged.hidden_in(source, changed)
     return [
         (name, winner.place.key + ("" if winner.place.format else name))
-        for name in _differing(*values)
+        for name in changed
         if (winner := winners[name]) and winner.place != written
     ]
 

@@ -1,12 +1,14 @@
 """Writes YAML as Spring reads it."""
 
+from typing import Any
+
 import yaml
 
 from coordinator_common.configuration.yaml_text import scalar
 
 
-class _Dumper(yaml.SafeDumper):
-    """Writes YAML 1.1."""
+# libyaml is much faster than Python, but not part of every build of PyYAML.
+_Dumper: Any = type("_Dumper", (getattr(yaml, "CSafeDumper", yaml.SafeDumper),), {})
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:

@@ -29,13 +29,13 @@ from coordinator_common.configuration.keys import DEFAULT_PROFILE, FILES, Place,
 from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.names import (
     Kind,
-    Name,
     Step,
     is_variable,
     join,
     letters_of,
     make_name,
     steps_of,
+    written_of,
 )
 from coordinator_common.configuration.placeholders import text_of
 from coordinator_common.configuration.profiles import is_condition
@@ -243,7 +243,7 @@ class ProfileEditor:
         except InvalidDocument:
             return {}
         return {
-            make_name(name, steps_of(name), _spelling(entry.name)): entry.value
+            make_name(name, steps_of(name), written_of(entry.name)): entry.value
             for name, entry in merged.winners.items()
         }
 
@@ -410,10 +410,6 @@ def _hides(winner: Source, change: Change) -> str:
     return f"{where} takes precedence, so this value of {change.name} has no effect{whose}"
 
 
-def _spelling(name: str) -> str | None:
-    return name.written if isinstance(name, Name) else None
-
-
 def _value_in(properties: Properties, edit: Edit, *, as_written: bool = False) -> tuple[Any, ...]:
     """Returns the value, list or section with the edit's name in a tuple, which is empty if there is none."""
     found: dict[str, Any] = {}
@@ -424,5 +420,5 @@ def _value_in(properties: Properties, edit: Edit, *, as_written: bool = False) -
         key = make_name(name, (*steps_of("value"), *below))
         found[key] = value
         if as_written and isinstance(value, int | float) and not isinstance(value, bool):
-            found[key] = Written(value, _spelling(name) or repr(value))
+            found[key] = Written(value, written_of(name) or repr(value))
     return (nest(found).get("value"),) if found else ()
