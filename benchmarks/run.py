@@ -6,7 +6,6 @@ its tables on every system, with at least the default keys, rounds and seconds.
 
 import argparse
 import resource
-import shutil
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
@@ -26,7 +25,7 @@ from benchmarks.comparison.document import (
     write_secure,
 )
 from benchmarks.comparison.plan import Scale, cells, measure, units
-from benchmarks.comparison.registries import INSTALLERS, install
+from benchmarks.comparison.registries import INSTALLERS, installed
 from benchmarks.comparison.report import OURS, table
 from benchmarks.comparison.runs import (
     KEYS,
@@ -40,23 +39,21 @@ from benchmarks.comparison.runs import (
     joined,
 )
 from benchmarks.comparison.security import SECURE_HELP
-from benchmarks.comparison.systems import JAR, SYSTEMS, etcd_program
+from benchmarks.comparison.systems import SYSTEMS
+from benchmarks.operations import command as operations
 
 ROOT = Path(__file__).resolve().parent.parent
 NAMES = [*SYSTEMS, *INSTALLERS]
-
-
-def installed(name: str) -> bool:
-    """Returns whether a system is installed. Etcd, Consul and Eureka are installed now, if possible."""
-    if name in INSTALLERS:
-        return install(name)
-    if name == "etcd":
-        return shutil.which(etcd_program()) is not None
-    return name != "zookeeper" or (shutil.which("java") is not None and JAR.exists())
+OPERATIONS = "--operations"
 
 
 def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument(
+        OPERATIONS,
+        action="store_true",
+        help="measure the CPU time of every feature instead; it has its own options and --help",
+    )
     parser.add_argument("--systems", default=",".join(NAMES), help="systems, separated by commas")
     parser.add_argument(
         "--workloads",
@@ -166,6 +163,8 @@ def check_writable(runs: list[Run], rows: list[str]) -> None:
 
 
 def main() -> None:
+    if OPERATIONS in sys.argv:
+        sys.exit(operations.main([word for word in sys.argv[1:] if word != OPERATIONS]))
     parser = make_parser()
     options = parser.parse_args()
     if options.quick:

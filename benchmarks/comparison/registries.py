@@ -1,6 +1,7 @@
 """Runs the systems that serve Consul's or Eureka's API. Consul and Eureka are installed as for the tests."""
 
 import json
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
@@ -8,7 +9,15 @@ from typing import Protocol
 import pytest
 
 from benchmarks.comparison.http_client import Connection
-from benchmarks.comparison.systems import MEMBERS, Coordinator, Servers, Spawned, until
+from benchmarks.comparison.systems import (
+    JAR,
+    MEMBERS,
+    Coordinator,
+    Servers,
+    Spawned,
+    etcd_program,
+    until,
+)
 from tests.clients.packages import python_with
 from tests.consul.servers import consul_program
 from tests.eureka.reference import NO_DNS, server_command
@@ -43,25 +52,26 @@ class Consul(Spawned):
 
     name = "consul"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, members: int = MEMBERS) -> None:
         super().__init__(folder)
-        self._ports = [find_free_ports(3) for _ in range(MEMBERS)]
+        self._ports = [find_free_ports(4) for _ in range(members)]
+        self.dns_address = f"127.0.0.1:{self._ports[0][3]}"
         commands = []
-        for number, (web, server, gossip) in enumerate(self._ports):
-            ports = f"http={web} dns=-1 server={server} serf_lan={gossip} serf_wan=-1 grpc=-1"
+        for number, (web, server, gossip, dns) in enumerate(self._ports):
+            ports = f"http={web} dns={dns} server={server} serf_lan={gossip} serf_wan=-1 grpc=-1"
             settings = (
                 f"disable_update_check=true ports{{{ports}}} limits{{http_max_conns_per_client=10000}} "
                 "performance{raft_multiplier=1}"
             )
             command = [consul_program(), "agent", "-server", "-bind", "127.0.0.1"]
             command += ["-node", f"c{number}", "-data-dir", str(folder / f"c{number}")]
-            command += ["-bootstrap-expect", str(MEMBERS), "-hcl", settings]
+            command += ["-bootstrap-expect", str(members), "-hcl", settings]
             command += [f"-retry-join=127.0.0.1:{each[2]}" for each in self._ports]
             commands.append([*command, "-retry-interval", "1s"])
         self._start(commands)
 
     async def address_of(self, api: str) -> str:
-        addresses = {f"127.0.0.1:{raft}": f"127.0.0.1:{web}" for web, raft, _ in self._ports}
+        addresses = {f"127.0.0.1:{raft}": f"127.0.0.1:{web}" for web, raft, *_ in self._ports}
 
         async def look() -> str:
             any_one = next(iter(addresses.values()))
@@ -75,12 +85,12 @@ class Eureka(Spawned):
 
     name = "eureka"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *options: str) -> None:
         super().__init__(folder)
         (self._port,) = find_free_ports(1)
         # By default, Tomcat closes a connection after 100 requests.
         lasting = "--server.tomcat.max-keep-alive-requests=-1"
-        self._start([[*server_command(self._port, "-Xmx1000m", NO_DNS), lasting]])
+        self._start([[*server_command(self._port, "-Xmx1000m", NO_DNS), lasting, *options]])
 
     async def address_of(self, api: str) -> str:
         address = f"127.0.0.1:{self._port}"
@@ -98,10 +108,17 @@ INSTALLERS: dict[str, Callable[[], object]] = {
 }
 
 
-def install(name: str) -> bool:
-    """Installs Consul or Eureka if necessary; returns whether it is there."""
+def installed(name: str) -> bool:
+    """Returns whether a system is installed. Etcd, Consul and Eureka are installed now, if possible."""
+    if name == "etcd":
+        return shutil.which(etcd_program()) is not None
+    if name == "zookeeper":
+        return shutil.which("java") is not None and JAR.exists()
+    if name == "redis":
+        return shutil.which("redis-server") is not None
     try:
-        INSTALLERS[name]()
+        if name in INSTALLERS:
+            INSTALLERS[name]()
     except pytest.skip.Exception as reason:
         print(f"{name}: {reason}", flush=True)
         return False

@@ -270,11 +270,11 @@ class Etcd(Spawned):
 
     name = "etcd"
 
-    def __init__(self, folder: Path, login: Login = Login.NONE) -> None:
+    def __init__(self, folder: Path, login: Login = Login.NONE, members: int = MEMBERS) -> None:
         super().__init__(folder)
         scheme = "http" if login is Login.NONE else "https"
-        names = [f"e{number}" for number in range(MEMBERS)]
-        ports = find_free_ports(3 * MEMBERS)
+        names = [f"e{number}" for number in range(members)]
+        ports = find_free_ports(3 * members)
         clients = {name: f"{scheme}://127.0.0.1:{ports.pop()}" for name in names}
         peers = {name: f"{scheme}://127.0.0.1:{ports.pop()}" for name in names}
         cluster = ",".join(f"{name}={peers[name]}" for name in names)
@@ -352,10 +352,10 @@ class ZooKeeper(Spawned):
 
     name = "zookeeper"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, members: int = MEMBERS) -> None:
         super().__init__(folder)
-        numbers = range(1, MEMBERS + 1)
-        ports = find_free_ports(3 * MEMBERS)
+        numbers = range(1, members + 1)
+        ports = find_free_ports(3 * members)
         servers = [f"server.{n}=127.0.0.1:{ports.pop()}:{ports.pop()}" for n in numbers]
         self.endpoints = []
         commands = []
