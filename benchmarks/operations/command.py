@@ -78,6 +78,8 @@ def _sides(group: Group, code: dict[str, dict[str, str]], given: argparse.Namesp
             sides.append(Side(report.THEIRS, group.peer, large, code[report.OURS]))
         else:
             print(f"{group.peer} is not installed, so it is left out. Try: make peers")
+    if large == group.small:
+        return sides
     return sides + [
         replace(side, label=report.small(side.label), size=group.small)
         for side in sides

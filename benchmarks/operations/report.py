@@ -63,7 +63,7 @@ def _table(lines: Sequence[Mapping[str, str]]) -> str:
     first, *widths = (max(map(len, column)) for column in zip(*cells, strict=True))
     cells.insert(1, ["-" * first, *("-" * (width - 1) + ":" for width in widths)])
     return "\n".join(
-        f"| {' | '.join([name.ljust(first), *map(str.rjust, rest, widths)])} |"
+        f"| {' | '.join([name.ljust(first), *map(str.rjust, rest, widths, strict=True)])} |"
         for name, *rest in cells
     )
 
