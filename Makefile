@@ -141,12 +141,12 @@ wheel: $(INSTALLED) ## Build wheels and source distributions of server and clien
 try-install: $(INSTALLED) ## Install into an empty environment and use it there (ARGS: for pip install)
 	@$(PINNED) $(BIN)/python scripts/try-install $(ARGS)
 
-bench: $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, or other options of benchmarks/run.py)
+bench: $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, --operations, or other options of benchmarks/run.py)
 	@$(BENCH_ENV)/bin/python benchmarks/run.py $(ARGS)
 
 # Systems that can't be installed are left out of the comparison.
 peers:
-	@scripts/install-debian etcd nghttp zookeeper || true
+	@scripts/install-debian etcd nghttp redis zookeeper || true
 
 clean: ## Stop the cluster of this repository; delete its data, the virtual environments, builds and caches
 	@if [ -e .cluster/cluster.json ]; then $(MAKE) --silent $(RUNNABLE) && $(BIN)/coordinator cluster stop --data-dir .cluster; fi

@@ -1,7 +1,8 @@
 """Compares the CPU time of a put, a get, a balanced request and a free lock with that of an earlier commit.
 
 Each version has three nodes, and a client that calls their leader. The versions take turns in short slices, because the
-machine's speed varies. The study exits with 1 if a call costs client and nodes together over 5 % more than before.
+machine's speed varies. The study exits with 1 if a call costs client and nodes together over 5 % more than before,
+or if an idle node takes over 5 % more memory.
 """
 
 import os
@@ -17,7 +18,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.comparison import release_caller
 from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.security import SECURE_HELP, Login, enable_users
-from benchmarks.comparison.usage import cpu_s
+from benchmarks.comparison.usage import cpu_s, resident_mib
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator_client import connect
 from tests.faults import releases
@@ -63,6 +64,9 @@ class Version:
         self._orders, self._results = caller.stdin, caller.stdout
         self.name = self._results.readline().strip()
 
+    def memory_mib(self) -> float:
+        return statistics.mean(map(resident_mib, self._pids))
+
     def cpu_us(self, operation: str, callers: int, count: int) -> tuple[float, float]:
         """Runs a slice, and returns the CPU time of one call in the client and in all nodes."""
         before_s, calls = cpu_s(self._pids), callers * count
@@ -98,8 +102,14 @@ def main() -> int:
         old = Version(stack, source, Path(name, "old"), secure=options.secure)
         new = Version(stack, releases.TOP, Path(name, "new"), secure=options.secure)
         print(f"Old: {old.name}. New: {new.name}. Times are µs of CPU for a call.")
+        old_mib, new_mib = old.memory_mib(), new.memory_mib()
+        print(
+            f"An idle node takes {old_mib:.1f} MiB in the old version, and {new_mib:.1f} in the new."
+        )
         print("call callers  old client  new client   old nodes   new nodes  ratio")
-        return int(max(compare(old, new, each, options.slices) for each in WORKLOADS) > RATIO_MAX)
+        ratios = [compare(old, new, each, options.slices) for each in WORKLOADS]
+        print(f"After these calls, it takes {old.memory_mib():.1f} and {new.memory_mib():.1f} MiB.")
+        return int(max(*ratios, new_mib / old_mib) > RATIO_MAX)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ import msgspec
 
 from benchmarks.comparison.crashes import CRASHED
 from benchmarks.comparison.document import (
-    HEADLINES,
+    SECURE_ROWS,
     SUMMARY,
     machine,
     version_of,
@@ -24,9 +24,10 @@ from benchmarks.comparison.document import (
     write_crashes,
     write_secure,
 )
-from benchmarks.comparison.plan import Scale, cells, measure, units
+from benchmarks.comparison.plan import Scale, cells, units
 from benchmarks.comparison.registries import INSTALLERS, installed
 from benchmarks.comparison.report import OURS, table
+from benchmarks.comparison.rounds import measure_round
 from benchmarks.comparison.runs import (
     KEYS,
     ROUNDS,
@@ -69,7 +70,7 @@ def make_parser() -> argparse.ArgumentParser:
         "--seconds",
         type=float,
         default=SECONDS,
-        help="length of each loop; faults and idle periods last a multiple of it",
+        help="length of each loop in a round; faults and idle periods last a multiple of it",
     )
     parser.add_argument(
         "--secure",
@@ -112,7 +113,7 @@ def chosen(
     unit_of = units(options.quick, options.keys, options.secure)
     rows = [row for row in unit_of if any(word in row for word in words)]
     if options.secure and options.workloads is None:
-        rows = [row for row in rows if row in HEADLINES]
+        rows = [row for row in rows if row in SECURE_ROWS]
     if not rows:
         parser.error(f"unknown workload; choose from: {'; '.join(unit_of)}")
     needed = {
@@ -138,10 +139,9 @@ def measure_rounds(run: Run, rows: list[str]) -> None:
     given = run.conditions
     scale = Scale(given.seconds, given.quick, given.keys, given.secure)
     for number in range(run.rounds):
-        for name in run.versions:
-            print(f"round {number + 1} of {run.rounds}: {name} ...", flush=True)
-            for (row, system), samples in measure(name, rows, scale).items():
-                run.samples.setdefault(row, {}).setdefault(system, []).extend(samples)
+        print(f"round {number + 1} of {run.rounds}", flush=True)
+        for (row, name), samples in measure_round([*run.versions], rows, scale, number).items():
+            run.samples.setdefault(row, {}).setdefault(name, []).extend(samples)
 
 
 def only_crashes(runs: list[Run], rows: list[str]) -> bool:
@@ -156,7 +156,7 @@ def check_writable(runs: list[Run], rows: list[str]) -> None:
     # Some rows of the summary are not possible without h2load.
     needed = [*((row, OURS) for row in SUMMARY), *possible]
     if runs[0].conditions.secure:
-        needed = [(row, name) for row, name in needed if row in HEADLINES]
+        needed = [(row, name) for row, name in needed if row in SECURE_ROWS]
     elif only_crashes(runs, rows):
         needed = [(row, name) for row, name in needed if row == CRASHED]
     check_publishable(runs, needed, planned)

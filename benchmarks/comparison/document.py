@@ -19,7 +19,15 @@ from pathlib import Path
 from statistics import median
 
 from benchmarks.comparison.crashes import CRASHED, KILLS, WAYS
-from benchmarks.comparison.report import OURS, Results, is_behind, shown_spread, table
+from benchmarks.comparison.report import (
+    OURS,
+    Results,
+    is_behind,
+    ratio,
+    shown_median,
+    shown_spread,
+    table,
+)
 from benchmarks.comparison.runs import KEYS, Run, joined
 from benchmarks.comparison.systems import JAR, etcd_program
 from coordinator import __version__
@@ -49,6 +57,8 @@ GAPS = {
 SAME_CLIENT = {
     "unary put, 64 callers, h2load": "Writes, 64 callers, the same client for both",
     "unary linearizable get, 64 callers, h2load": "Linearizable reads, 64 callers, the same client for both",
+    "unary put, 64 connections, h2load": "Writes, 64 connections, the same client for both",
+    "unary linearizable get, 64 connections, h2load": "Linearizable reads, 64 connections, the same client for both",
 }
 SUMMARY = {
     **RATES,
@@ -71,6 +81,13 @@ HEADLINES = (
     "put to event, 1,000 watchers, 2 puts/s",
     "gap of writes, leader killed",
     "memory per node, 100,000 keys of 128 B",
+)
+"""The rows of README.md."""
+SECURE_ROWS = (*HEADLINES, "compare-and-set, 64 callers, one key")
+"""The rows that are published in the secure mode."""
+READING = (
+    "Figures are medians. A ratio is Coordinator's result divided by the other's in alternating turns, with its 95 %\n"
+    "confidence interval. If that includes 1, the row does not show which system is ahead."
 )
 VARIANTS = (
     "put, 16 callers",
@@ -164,15 +181,15 @@ def machine() -> list[str]:
 
 
 def summary(results: Results, units: Mapping[str, str], rows: Mapping[str, str]) -> str:
-    """Returns a table of some rows, with a column for each system that was measured."""
+    """Returns a table of some rows, with a column for each system that was measured, and for each peer's ratio."""
     systems = [system for system in SYSTEMS if any(system in by for by in results.values())]
-    lines = [
-        f"| | {' | '.join(SYSTEMS[each] for each in systems)} |",
-        "|---|" + "---:|" * len(systems),
-    ]
+    peers = [system for system in systems if system != OURS]
+    titles = [*map(SYSTEMS.get, systems), *(f"ratio to {SYSTEMS[peer]}" for peer in peers)]
+    lines = [f"| | {' | '.join(map(str, titles))} |", "|---|" + "---:|" * len(titles)]
     for row, title in rows.items():
         if row in results:
-            cells = (shown_spread(results[row].get(system, ())) for system in systems)
+            cells = [shown_median(results[row].get(system, ())) for system in systems]
+            cells += (str(ratio(results[row], peer) or "") for peer in peers)
             lines.append(f"| {title} ({units[row]}) | {' | '.join(cells)} |")
     return "\n".join(lines)
 
@@ -222,7 +239,7 @@ def draw(results: Results, plot: Plot, folder: Path) -> None:
 
 def _caption(mode: str, facts: list[str]) -> str:
     peers = " and ".join(fact for fact in facts if fact.startswith(("etcd ", "ZooKeeper ")))
-    return f"{mode}\nMedians, with the lowest and the highest result, beside {peers}.\nMeasured on {facts[-1]}."
+    return f"{mode}\n{READING}\nMeasured beside {peers} on {facts[-1]}."
 
 
 def write_secure(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
@@ -243,7 +260,7 @@ def write_pages(results: Results, units: Mapping[str, str], facts: list[str], ro
     plots = [f"![{plot.title}](../{PLOTS.as_posix()}/{plot.file})" for plot in FIGURES]
     caption = _caption("Plain mode: no TLS and no authentication.", facts)
     versions = ", ".join(fact for fact in facts if fact.startswith(tuple(SYSTEMS.values())))
-    short = f"Plain mode, without TLS and users: medians, with the lowest and the highest result, of\n{versions}."
+    short = f"Plain mode, without TLS and users: {versions}.\n{READING}"
     for name, parts in {
         MANUAL: [short, summary(results, units, SUMMARY)],
         DETAILS: [caption, run, *plots, details(results, units)],

@@ -1,20 +1,13 @@
 """The measurements and their order.
 
-The first group begins with a warm-up as long as a loop, at most 3 s. A short one is to the disadvantage of servers that
-run on Java.
+The first group begins with a warm-up of at most 3 s. A short one is to the disadvantage of servers that run on Java.
 """
 
-import multiprocessing
 import signal
-import tempfile
-import time
 from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import ProcessPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
-
-import uvloop
 
 from benchmarks.comparison import lifecycle, sick_disk
 from benchmarks.comparison.bare_streams import BareWatched
@@ -46,7 +39,7 @@ from benchmarks.comparison.users import measure_users, user_rows
 from benchmarks.comparison.znode_loads import OF_ZOOKEEPER, ZNODE_UNITS, Ensemble, measure_znodes
 
 WARM_UP_CALLERS = 64
-WARM_UP_S_MAX = 3.0
+WARM_UP_S_MAX, WARM_UP_AGAIN_S = 3.0, 0.1
 KAZOO_ROW = "put, 64 callers"
 
 Found = dict[tuple[str, str], list[Sample]]
@@ -65,6 +58,14 @@ class Scale:
     secure: bool = False
     began_s: float = 0.0
     """The time at which the cluster was started."""
+    turns: int = 1
+    """The number of turns into which each row is divided."""
+    warm: bool = False
+    """Whether the cluster has had a turn before."""
+
+    @property
+    def turn_s(self) -> float:
+        return self.seconds / self.turns
 
     def loops_s(self, count: int, least_s: float) -> float:
         """Returns the duration of `count` loops, but at least `least_s` seconds."""
@@ -72,17 +73,19 @@ class Scale:
 
 
 async def run_loops(system: System, scale: Scale, rows: list[str]) -> Found:
-    client = await system.connect()
-    await prepare(client)
-    warm_up = LOOPS["put, 64 callers"][1](client)
-    await closed_loop(system, WARM_UP_CALLERS, min(scale.seconds, WARM_UP_S_MAX), warm_up)
+    # Coordinator's client finds the leader by itself. Through a follower, the others would have a hop more.
+    client = await system.connect(await system.find_leader())
+    if not scale.warm:
+        await prepare(client)
+    warm_up_s = WARM_UP_AGAIN_S if scale.warm else min(scale.seconds, WARM_UP_S_MAX)
+    await closed_loop(system, WARM_UP_CALLERS, warm_up_s, LOOPS["put, 64 callers"][1](client))
     found: Found = {}
     for row in rows:
         count, make = LOOPS[row]
-        sample = await closed_loop(system, count, scale.seconds, make(client))
+        sample = await closed_loop(system, count, scale.turn_s, make(client))
         found[row, system.name] = [sample]
         if row == KAZOO_ROW and isinstance(system, ZooKeeper):
-            sample = await kazoo_puts(system.endpoints[0], system.processes, count, scale.seconds)
+            sample = await kazoo_puts(system.endpoints[0], system.processes, count, scale.turn_s)
             found[row, "kazoo"] = [sample]
     await client.close()
     return found
@@ -101,13 +104,13 @@ async def watched_apart(system: System, seconds: float) -> Sample:
 
 
 async def run_unary_calls(system: System, scale: Scale, rows: list[str]) -> Found:
-    samples = await run_unary(system, scale.seconds, [row for row in rows if row != APART])
+    samples = await run_unary(system, scale.turn_s, rows, warm=scale.warm)
     found = {(row, system.name): [sample] for row, sample in samples.items()}
     if APART in rows:
-        found[APART, system.name] = [await watched_apart(system, scale.seconds)]
+        found[APART, system.name] = [await watched_apart(system, scale.turn_s)]
     if ECHO in rows and system.grpc_host:
         # Also measure the gRPC server by itself, at about the same time as the calls above.
-        found[ECHO, system.name] = [await measure_echo(system.grpc_host, scale.seconds)]
+        found[ECHO, system.name] = [await measure_echo(system.grpc_host, scale.turn_s)]
     return found
 
 
@@ -125,9 +128,9 @@ class _Watching:
     """The number of puts per second. None means as fast as the events are delivered."""
 
 
+PACED = "put to event, 1,000 watchers, 2 puts/s"
 WATCHING = {
-    # This row comes first, because the cleanup after the watches of other rows would affect its result.
-    "put to event, 1,000 watchers, 2 puts/s": _Watching(1_000, puts=20, per_s=2.0),
+    PACED: _Watching(1_000, puts=5, per_s=2.0),
     "events to 100 watchers": _Watching(100),
     "events to 1,000 watchers": _Watching(1_000),
     "events to 10,000 watchers": _Watching(10_000, puts=20),
@@ -139,7 +142,8 @@ async def run_watching(system: System, scale: Scale, rows: list[str]) -> Found:
     found: Found = {}
     for row in rows:
         plan = WATCHING[row]
-        puts = plan.puts and (plan.puts // QUICK_SHARE if scale.quick else plan.puts)
+        shortened = scale.quick and plan.per_s is None
+        puts = plan.puts and (plan.puts // QUICK_SHARE if shortened else plan.puts)
         watching = FanOut(system, plan.watchers)
         try:
             await watching.open()
@@ -260,6 +264,8 @@ class Group:
     run: Callable[[Any, Scale, list[str]], Awaitable[Found]]
     """The function that measures the rows. Its first argument is a running system from `systems`."""
     systems: Mapping[str, Callable[[Path], Servers]] = field(default_factory=lambda: SYSTEMS)
+    turns: int = 1
+    """The number of samples of each row in a round. If it is above 1, the systems run together, and take turns."""
 
 
 def groups(quick: bool, many_keys: int, secure: bool) -> list[Group]:
@@ -272,6 +278,7 @@ def groups(quick: bool, many_keys: int, secure: bool) -> list[Group]:
             {row: unit for row, unit in group.units.items() if row not in (APART, ECHO, START)},
             group.run,
             secure_systems(Login.TOKEN if group.run is run_unary_calls else Login.CERTIFICATE),
+            group.turns,
         )
         for group in plain
         if group.systems is SYSTEMS and group.run is not run_users
@@ -280,7 +287,7 @@ def groups(quick: bool, many_keys: int, secure: bool) -> list[Group]:
 
 def _plain_groups(quick: bool, many_keys: int) -> list[Group]:
     held = sessions_held(quick)
-    watching = {row: "ms" if WATCHING[row].per_s else "events/s" for row in WATCHING}
+    watching = {row: "events/s" for row in WATCHING if row != PACED}
     sessions = {OPENS: "ops/s", HELD.format(held): "cores", LAG.format(held): "ms"}
     lifetime = {START: "s", IDLE: "% of a core", MEMORY.format(some_keys(quick)): "MiB"}
     if not quick:
@@ -289,13 +296,15 @@ def _plain_groups(quick: bool, many_keys: int) -> list[Group]:
     # shortened.
     crashes = Group({CRASHED: "s"}, run_crashes, {name: way.start for name, way in WAYS.items()})
     return [
-        Group(dict.fromkeys(LOOPS, "ops/s"), run_loops),
-        Group(unary_rows() | {APART: "events/s"}, run_unary_calls),
+        Group(dict.fromkeys(LOOPS, "ops/s"), run_loops, turns=5),
+        Group(unary_rows() | {APART: "events/s"}, run_unary_calls, turns=5),
         Group(dict.fromkeys(user_rows(), "ops/s"), run_users),
+        # This row has its own cluster, because the cleanup after the watches of other rows would affect its result.
+        Group({PACED: "ms"}, run_watching, turns=3),
         Group(watching, run_watching),
         Group(sessions, run_sessions),
         *([] if quick else [crashes]),
-        Group(dict.fromkeys(OUTAGES, "s"), run_outages),
+        Group(dict.fromkeys(OUTAGES, "s"), run_outages, turns=2),
         # Each row gets its own cluster, because a system may remember which member had a faulty disk.
         *(Group({row: "s"}, run_sick_disk, sick_disk.ON_DELAYED_DISKS) for row in SICK_DISKS),
         Group(lifetime, run_lifecycle),
@@ -332,36 +341,3 @@ def measured(name: str, group: Group) -> bool:
     if group.run is run_unary_calls:
         return name != ZooKeeper.name
     return name != CoordinatorOnGrpcio.name
-
-
-def measure(name: str, rows: list[str], scale: Scale) -> Found:
-    """Measures rows on a system. Each group gets a new cluster, and a new process with a clean heap."""
-    found: Found = {}
-    for group in groups(scale.quick, scale.many_keys, scale.secure):
-        wanted = [row for row in group.units if row in rows and measured(name, group)]
-        if wanted:
-            with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
-                found |= process.submit(measure_group, name, wanted, scale).result()
-    return found
-
-
-def measure_group(name: str, rows: list[str], scale: Scale) -> Found:
-    """Measures rows that belong to one group."""
-    group = next(
-        each for each in groups(scale.quick, scale.many_keys, scale.secure) if rows[0] in each.units
-    )
-
-    async def run(folder: Path) -> Found:
-        began = replace(scale, began_s=time.perf_counter())
-        system = group.systems[name](folder / name)
-        try:
-            return await group.run(system, began, rows)
-        except Exception as error:
-            # Some errors, such as those of gRPC, can't be passed to another process, but their traceback can.
-            raise RuntimeError(f"{name}, one of: {'; '.join(rows)}") from error
-        finally:
-            system.stop()
-
-    with tempfile.TemporaryDirectory() as folder:
-        found = uvloop.run(run(Path(folder)))
-    return {at: samples for at, samples in found.items() if at[0] in rows}

@@ -1,11 +1,15 @@
 """Formats the results as a table, with medians, ratios and targets."""
 
+import math
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+lazy from scipy import stats
+
 OURS = "coordinator"
 PEERS = ("etcd", "zookeeper")
+CONFIDENCE = 0.95
 
 
 @dataclass(frozen=True)
@@ -63,6 +67,8 @@ TARGETS = {
     "unary put, 256 callers, h2load": Target({"etcd": 1.6}),
     "unary linearizable get, 64 callers, h2load": Target({"etcd": 1.5}),
     "unary local get, 64 callers, h2load": Target({"etcd": 1.2}),
+    "unary put, 64 connections, h2load": Target({"etcd": 1.3}),
+    "unary linearizable get, 64 connections, h2load": Target({"etcd": 1.3}),
     "events to 1,000 watchers, a stream each": Target({"etcd": 2.5}),
     "server CPU per unary put": Target({"etcd": 1.0}, at_most=True),
     "unary echo, 64 callers, h2load": Target({"grpcio": 3.0}),
@@ -109,6 +115,45 @@ def median(samples: Sequence[Sample], figure: str) -> float | None:
     return float(statistics.median(figures)) if figures else None
 
 
+@dataclass(frozen=True)
+class Ratio:
+    """Coordinator's result divided by that of another system."""
+
+    value: float
+    interval: tuple[float, float] | None = None
+    """The confidence interval, if the samples form pairs."""
+
+    def __str__(self) -> str:
+        if self.interval is None:
+            return f"{self.value:.2f}"
+        return f"{self.value:.2f} ({self.interval[0]:.2f}-{self.interval[1]:.2f})"
+
+
+def ratio(
+    samples: Mapping[str, Sequence[Sample]], peer: str, figure: str = "value"
+) -> Ratio | None:
+    """Returns the geometric mean of the ratios of paired samples, with Student's interval for their logarithms.
+
+    Without two pairs, or with a result of 0, it returns the ratio of the medians, and no interval.
+    """
+    ours, theirs = (samples.get(system, ()) for system in (OURS, peer))
+    above, below = median(ours, figure), median(theirs, figure)
+    if peer == OURS or above is None or not below:
+        return None
+    if (
+        len(ours) != len(theirs)
+        or len(ours) < 2
+        or not all(getattr(s, figure) for s in (*ours, *theirs))
+    ):
+        return Ratio(above / below)
+    pairs = zip(ours, theirs, strict=True)
+    logs = [math.log(getattr(a, figure) / getattr(b, figure)) for a, b in pairs]
+    mean, error = statistics.fmean(logs), statistics.stdev(logs) / math.sqrt(len(logs))
+    # With equal ratios, the interval has no width, for which SciPy has no result.
+    low, high = stats.t.interval(CONFIDENCE, len(logs) - 1, mean, error) if error else (mean, mean)
+    return Ratio(math.exp(mean), (math.exp(low), math.exp(high)))
+
+
 def _judged(figure: float, wanted: float, at_most: bool, unit: str = "") -> str:
     met = figure <= wanted if at_most else figure >= wanted
     sign = "<=" if at_most else ">="
@@ -128,19 +173,10 @@ def verdict(row: str, samples: Mapping[str, Sequence[Sample]], peer: str, unit: 
         if target.limit is None or ours is None:
             return ""
         return _judged(ours, target.limit, target.at_most, f" {unit}".rstrip())
-    theirs = median(samples[peer], target.figure)
-    if ours is None or not theirs:
-        return ""
-    ratio = ours / theirs
-    if peer not in target.ratios:
-        return f"{ratio:.2f}"
-    return f"{ratio:.2f} ({_judged(ratio, target.ratios[peer], target.at_most)})"
-
-
-def ratio(samples: Mapping[str, Sequence[Sample]], peer: str) -> str:
-    """Returns Coordinator's result divided by that of another system."""
-    ours, theirs = (median(samples.get(system, ()), "value") for system in (OURS, peer))
-    return f"{ours / theirs:.2f}" if ours is not None and theirs and peer != OURS else ""
+    found = ratio(samples, peer, target.figure)
+    if found is None or peer not in target.ratios:
+        return str(found or "")
+    return f"{found} {_judged(found.value, target.ratios[peer], target.at_most)}"
 
 
 def is_behind(samples: Mapping[str, Sequence[Sample]], unit: str) -> bool:
@@ -175,27 +211,36 @@ def shown_spread(samples: Sequence[Sample]) -> str:
     return f"{shown_median(samples)} ({shown(values[0])}-{shown(values[-1])})" if values else ""
 
 
+def _contention(samples: Sequence[Sample]) -> str:
+    """Returns the conflicts for each success and the rate of attempts, if there were conflicts."""
+    if (conflicts := median(samples, "conflicts")) is None:
+        return ""
+    attempts = statistics.median(each.value * (1 + (each.conflicts or 0)) for each in samples)
+    return f"; {conflicts:.2f} conflicts each, {shown(attempts)} attempts/s"
+
+
 def table(results: Results, units: Mapping[str, str], *, targets: bool = True) -> str:
     """Returns all results as a Markdown table. `units` contains the unit of each row."""
     lines = [
-        "| what | system | median (min-max) | unit | p50 ms | p99 ms | server CPU, us/op | ratio |",
+        "| what | system | median (min-max) | unit | p50 ms | p99 ms | server CPU, us/op | ratio (95 %) |",
         "|---|---|---:|---|---:|---:|---:|---|",
     ]
     for row, by_system in results.items():
         for system, samples in by_system.items():
             if not samples:
                 continue
-            conflicts = median(samples, "conflicts")
             unit = units[row]
             cells = [
                 row,
                 system,
                 shown_spread(samples),
-                unit if conflicts is None else f"{unit}; {conflicts:.2f} conflicts each",
+                unit + _contention(samples),
                 shown(median(samples, "p50_ms")),
                 shown(median(samples, "p99_ms")),
                 shown(median(samples, "cpu_us")),
-                verdict(row, by_system, system, unit) if targets else ratio(by_system, system),
+                verdict(row, by_system, system, unit)
+                if targets
+                else str(ratio(by_system, system) or ""),
             ]
             lines.append("| " + " | ".join(cells) + " |")
     return "\n".join(lines)

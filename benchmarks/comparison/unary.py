@@ -28,6 +28,9 @@ from coordinator.gateways.etcd.pb import kv_pb2 as pb
 
 H2LOAD = "h2load"
 CONNECTIONS = 4
+WARM_UP_S = 1.5
+CONNECT_S = 0.3
+"""With more than `CONNECTIONS`, h2load calls for this time before it counts, so that its handshakes are over."""
 ECHO_SERVER = Path(__file__).parent / "echo_server.py"
 GO_CALLERS = Path(__file__).parent / "go_callers.go"
 ECHO_PATH = "coordinator.bench.Echo/Call"
@@ -92,20 +95,23 @@ def unary_rows() -> dict[str, str]:
     return rows
 
 
-async def run_unary(system: System, seconds: float, rows: list[str]) -> dict[str, Sample]:
-    """Measures calls of etcd's API, sent to the leader."""
+async def run_unary(
+    system: System, seconds: float, rows: list[str], *, warm: bool = False
+) -> dict[str, Sample]:
+    """Measures calls of etcd's API, sent to the leader. `warm` says that this was done on the cluster before."""
     await (await system.connect()).close()
     endpoint = system.etcd_endpoints[await system.find_leader()]
     client = EtcdClient(endpoint, system.user)
     try:
-        await client.prepare([key_of(caller) for caller in range(256)], VALUE)
-        await closed_loop(system, 64, min(seconds, 2.0), puts(client))
+        await client.prepare([key_of(caller) for caller in range(1 if warm else 256)], VALUE)
+        if not warm:
+            await closed_loop(system, 64, WARM_UP_S, puts(client))
         found = {
             row: await measure_row(system, client, endpoint, row, seconds)
             for row in rows
             if row in LOOPS or row in BLASTS
         }
-        if PUT_CPU in rows and PUT in found:
+        if PUT in found:
             found[PUT_CPU] = Sample(found[PUT].cpu_us or 0.0)
         return found
     finally:
@@ -138,7 +144,13 @@ async def blast_once(
     """
     program = await asyncio.to_thread(_go_program) if blast.go else None
     before_count = await read_write_count()
-    before = cpu_s(system.processes)
+    lead_s = _lead_s(blast.connections)
+
+    async def cpu_after_lead() -> float:
+        await asyncio.sleep(lead_s)
+        return cpu_s(system.processes)
+
+    before = asyncio.create_task(cpu_after_lead())
     path = f"etcdserverpb.KV/{blast.method}"
     scheme = "https" if system.user.tls else "http"
     if program is None:
@@ -148,12 +160,17 @@ async def blast_once(
         )
     else:
         done, length = await _call_from_go(program, system, endpoint, blast, seconds, token)
-    cpu = cpu_s(system.processes) - before
+    cpu = cpu_s(system.processes) - await before
     if blast.writes:
         written = await read_write_count() - before_count
-        if abs(written - done) > SLACK * done + blast.callers:
+        slack = SLACK * done + blast.callers
+        if not done - slack <= written <= done * (1 + 3 * lead_s / length) + slack:
             raise RuntimeError(f"the client made {done} puts, but {written} were applied")
     return Sample(done / length, cpu_us=cpu / done * 1e6)
+
+
+def _lead_s(connections: int) -> float:
+    return CONNECT_S if connections > CONNECTIONS else 0.0
 
 
 @cache
@@ -208,6 +225,7 @@ async def blast_with(
         words = [
             *(H2LOAD, "-t", "1", "-c", str(connections)),
             *("-m", str(callers // connections), "-D", str(length)),
+            f"--warm-up-time={_lead_s(connections) * 1e3:.0f}ms",
             *("-d", str(body), "-H", "content-type: application/grpc", "-H", "te: trailers"),
             *(("-H", f"token: {token}") if token else ()),
             url,

@@ -13,13 +13,22 @@ from benchmarks.comparison.document import (
     BEGIN_SECURE,
     END,
     HEADLINES,
+    SECURE_ROWS,
     VARIANTS,
     details,
     write_crashes,
     write_pages,
 )
 from benchmarks.comparison.plan import cells, units
-from benchmarks.comparison.report import TARGETS, Sample, median, shown_median, verdict
+from benchmarks.comparison.report import (
+    TARGETS,
+    Sample,
+    median,
+    ratio,
+    shown_median,
+    table,
+    verdict,
+)
 from benchmarks.comparison.runs import KEYS, SECONDS, Conditions, Run, check_alike, facts_of, joined
 from benchmarks.run import NAMES, check_writable
 
@@ -40,13 +49,29 @@ def test_every_target_is_measured(monkeypatch):
 def test_higher_rates_and_lower_latencies_are_better() -> None:
     rates = {"coordinator": samples(1_000, 5_500, 9_000), "etcd": samples(1_000)}
     assert median(rates["coordinator"], "value") == 5_500
-    assert verdict(PUT, rates, "etcd") == "5.50 (meets >= 3)"
+    assert verdict(PUT, rates, "etcd") == "5.50 meets >= 3"
     rates["etcd"] = samples(2_000)
-    assert verdict(PUT, rates, "etcd") == "2.75 (misses >= 3)"
+    assert verdict(PUT, rates, "etcd") == "2.75 misses >= 3"
     alone = {"coordinator": samples(9, p50_ms=2.0), "etcd": samples(9, p50_ms=1.0)}
-    assert verdict("put, 1 caller", alone, "etcd") == "2.00 (misses <= 0.9)"
+    assert verdict("put, 1 caller", alone, "etcd") == "2.00 misses <= 0.9"
     alone["etcd"] = samples(9, p50_ms=4.0)
-    assert verdict("put, 1 caller", alone, "etcd") == "0.50 (meets <= 0.9)"
+    assert verdict("put, 1 caller", alone, "etcd") == "0.50 meets <= 0.9"
+
+
+def test_pairs_give_a_narrow_interval_although_the_ranges_overlap() -> None:
+    speeds, noise = (1, 3, 2, 1, 4, 2), (1.02, 0.98, 1.0, 0.97, 1.03, 1.0)
+    ours = samples(*(130 * speed * each for speed, each in zip(speeds, noise, strict=True)))
+    rates = {"coordinator": ours, "etcd": samples(*(100 * speed for speed in speeds))}
+    assert verdict(PUT, rates, "etcd") == "1.30 (1.27-1.33) misses >= 3"
+    rates["etcd"].reverse()
+    low, high = ratio(rates, "etcd").interval
+    assert low < 1 < high
+    assert str(ratio({"coordinator": samples(0, 1, 2), "etcd": samples(2, 2, 2)}, "etcd")) == "0.50"
+
+
+def test_a_contended_row_shows_its_attempts() -> None:
+    found = {PUT: {"coordinator": [Sample(100, conflicts=39.0)]}}
+    assert "39.00 conflicts each, 4,000 attempts/s" in table(found, {PUT: "ops/s"})
 
 
 def test_a_limit_only_applies_to_our_system() -> None:
@@ -143,7 +168,7 @@ def test_only_three_rounds_of_everything_are_published(rounds, monkeypatch) -> N
         check_writable([replace(planned, rounds=3)], rows)
 
 
-def test_pages_state_the_run_the_spread_and_both_rows_of_the_same_client(rounds, tmp_path) -> None:
+def test_pages_state_the_run_the_ratio_and_all_rows_of_the_same_client(rounds, tmp_path) -> None:
     names = "docs/operate/performance.md", "benchmarks/README.md"
     for name in names:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -151,9 +176,9 @@ def test_pages_state_the_run_the_spread_and_both_rows_of_the_same_client(rounds,
     unit_of = units(False, KEYS)
     write_pages(joined(rounds, unit_of), unit_of, facts_of(rounds), tmp_path)
     pages = [(tmp_path / name).read_text().split(BEGIN)[1].partition(END)[0] for name in names]
-    assert all("200 (100-400)" in page for page in pages)
+    assert "| 200 | 1.00 (1.00-1.00) |" in pages[0] and "200 (100-400)" in pages[1]
     assert "3 rounds, 5 s for each loop" in pages[1] and "- 2 cores" in pages[1]
-    assert pages[0].count("the same client") == 2 and all("Plain mode" in page for page in pages)
+    assert pages[0].count("the same client") == 4 and all("Plain mode" in page for page in pages)
 
 
 @pytest.mark.parametrize(
@@ -178,7 +203,9 @@ def test_a_variant_is_published_if_a_peer_is_ahead(rounds, row, theirs, publishe
 def test_the_secure_table_is_published_alone_and_only_from_secure_runs(
     rounds, tmp_path, monkeypatch
 ) -> None:
-    found = {row: {"coordinator": samples(7, 8, 9), "etcd": samples(4, 5, 6)} for row in HEADLINES}
+    found = {
+        row: {"coordinator": samples(7, 8, 9), "etcd": samples(4, 5, 6)} for row in SECURE_ROWS
+    }
     assert {(row, name) for row in found for name in found[row]} <= {*cells(False, KEYS, True)}
     plain = replace(rounds[0], rounds=3, samples=found, versions={"etcd": "etcd 1"})
     secure = replace(plain, conditions=replace(plain.conditions, secure=True))
@@ -204,7 +231,9 @@ def test_the_secure_table_is_published_alone_and_only_from_secure_runs(
         figures, _, tail = rest.partition(END)
         assert old.startswith(head) and tail == old.split(BEGIN_SECURE)[1].partition(END)[2]
         assert "Secure mode" in figures and "ARGS='--secure --rounds 3" in figures
-        assert figures.count("8.00 (7.00-9.00)") == len(HEADLINES) and "ZooKeeper" not in figures
+        rows = HEADLINES if name == "README.md" else SECURE_ROWS
+        assert figures.count("1.61 (1.33-1.96)") == len(rows) and "ZooKeeper" not in figures
+        assert figures.count("| Writes, 64 connections" if rows is HEADLINES else "put, 64 conn")
 
 
 def test_crashed_programs_are_published_alone_with_their_own_run(rounds, tmp_path) -> None:

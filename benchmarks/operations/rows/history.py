@@ -21,5 +21,5 @@ def run(w: World, n: int) -> None:
         equals(n),
         n,
     )
-    w.get("rest.history", f"{API}/history?key=/h&limit={most}", has('"/h"'), most)
+    w.get("rest.history", f"{API}/history?key=/h&limit={most}", has('"created"', most), most)
     w.time("coordctl.history", lambda: w.ctl("history", "/h", f"--limit={most}"), has("vvv"), most)

@@ -83,7 +83,9 @@ def _library(w: World, n: int, first: int) -> None:
     )
     w.time(
         "lib.txn.gets",
-        lambda: lib.txn().then(*(api.Get(f"/k/{w.name(i)}") for i in range(ops))).commit().results,
+        lambda: (
+            lib.txn().then(*(api.Get(f"/k/{w.name(i)}") for i in range(ops))).commit().responses
+        ),
         sized(ops),
         ops,
     )

@@ -115,7 +115,7 @@ def _lists(w: World, n: int, change: Callable[[], object]) -> None:
     change()
     count, page, fresh = small_services(w, n), min(n, 50), has(lambda: w.mark)
     lists = {
-        "rest.service": ("/services/web?limit=1000", every(has('"port":8000', n), fresh), n),
+        "rest.service": ("/services/web?limit=1000", every(has('"team":', n), fresh), n),
         "rest.services": ("/services?limit=1000", has('"small', count), count),
         "rest.prometheus_targets": (
             "/prometheus/targets",
@@ -125,7 +125,7 @@ def _lists(w: World, n: int, change: Callable[[], object]) -> None:
         "dashboard.overview": ("/overview/services?limit=50", has("small"), min(count, 50)),
         "dashboard.service": (
             "/services/web?overview=true&attention_first=true&limit=50",
-            has('"port":8000', page),
+            has('"team":', page),
             page,
         ),
         "dashboard.machines": ("/machines?limit=50", has('"127.1.'), page),

@@ -19,7 +19,7 @@ def document(w: World, n: int) -> bytes:
 
 
 def run(w: World, n: int) -> None:
-    lib, fresh = w.lib, has(lambda: w.mark)
+    lib, aio, fresh = w.lib, w.aio, has(lambda: w.mark)
 
     def change() -> int:
         return lib.put(KEY, document(w, n)).revision
@@ -31,7 +31,7 @@ def run(w: World, n: int) -> None:
     small_change()
     lib.put("/config/application/default.yaml", "shared: 1")
     for batch in w.batches(n):
-        w.gather(w.aio.put(f"/config/single/default/a.name{i}", "single") for i in batch)
+        w.gather(aio.put(f"/config/single/default/a.name{i}", "single") for i in batch)
     w.time("lib.put_document", change, done, n)
     w.time("rest.put_document", lambda: w.http("PUT", f"{API}/keys{KEY}", document(w, n)), done, n)
     w.time(
