@@ -30,7 +30,7 @@ class Job(Struct, frozen=True):
     patterns: list[str]
     """The rows to measure."""
     turn_s: float
-    """The time that a turn should take."""
+    """The CPU time that a turn should take."""
     system: str
     pid: int
     addresses: dict[str, str]
@@ -45,7 +45,7 @@ class Ready(Struct, tag=True, frozen=True):
     items: int
     """The size of the row's job or answer."""
     turn_s: float
-    """The time that a turn will take."""
+    """The CPU time that a turn will take."""
 
 
 class Cost(Struct, tag=True, frozen=True):

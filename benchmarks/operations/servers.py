@@ -87,7 +87,7 @@ def start(system: str, folder: Path, environment: dict[str, str], *, secure: boo
             if secure:
                 own = issue(folder, "node", node=True)
                 command += [f"--tls-cert-file={own.cert_file}", f"--tls-key-file={own.key_file}"]
-                command.append(f"--tls-client-ca-file={own.ca_file}")
+                command += [f"--tls-client-ca-file={own.ca_file}", "--tls-client-cert-optional"]
             spawned = _Program(folder, [*command, f"--data-dir={folder / 'data'}"])
         elif system == Etcd.name:
             spawned = Etcd(folder, Login.CERTIFICATE if secure else Login.NONE, members=1)

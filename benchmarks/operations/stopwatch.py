@@ -49,6 +49,10 @@ class Stopwatch:
         ran_ns = sum(int((each / "schedstat").read_text().split()[0]) for each in self._compilers)
         return _process_s(self._pid) - ran_ns / 1e9
 
+    def total_s(self) -> float:
+        """Returns the CPU time of server and caller together."""
+        return self._server_s() + _own_s()
+
     def measure[T](
         self, operation: Callable[[], T], count: int, before: Callable[[], object] | None
     ) -> tuple[Cost, T]:

@@ -32,7 +32,9 @@ API, HOST = "/api/v1", "127.0.0.1"
 TIMEOUT_S = 120.0
 IDLE_S_MAX = 3.0
 """After this time, a server may have closed an unused connection."""
-JAVA_WARM_UP_S = 0.5
+JAVA_WARM_UP_S = 0.4
+COLD_START_S_MAX = 0.1
+"""An operation that takes longer is its own warm-up."""
 WRITES_PER_TXN, BYTES_PER_TXN = 100, 400_000
 
 type Action = Callable[[], Any]
@@ -68,9 +70,10 @@ class World(ExitStack):
         row = f"{self.job.group}/{name}"
 
         def turn(count: int) -> tuple[Cost, float]:
-            began_s = time.perf_counter()
+            """Returns the cost of an operation, and its CPU time in seconds together with `before`."""
+            began_s = self.stopwatch.total_s()
             cost, answer = self.stopwatch.measure(operation, count, before)
-            each_s = (time.perf_counter() - began_s) / count
+            each_s = (self.stopwatch.total_s() - began_s) / count
             if not check(answer):
                 raise ValueError(f"wrong answer: {answer!r:.600}")
             return cost, each_s
@@ -78,14 +81,18 @@ class World(ExitStack):
         try:
             # The warm-up also finds how many operations fill a turn.
             on_java = self.job.system in ("zookeeper", "eureka")
-            end_s = time.perf_counter() + (JAVA_WARM_UP_S if on_java else self.job.turn_s)
+            left_s = JAVA_WARM_UP_S if on_java else self.job.turn_s
             count, each_s = 1, turn(1)[1]
-            while time.perf_counter() < end_s or (count == 1 and each_s < self.job.turn_s):
-                each_s = turn(count := max(2, int(self.job.turn_s / each_s)))[1]
-            count = max(1, int(self.job.turn_s / each_s))
+            if each_s < COLD_START_S_MAX or on_java:
+                while left_s > 0:
+                    each_s = turn(count)[1]
+                    left_s -= count * each_s
+                    count = max(1, int(self.job.turn_s / each_s))
             gc.freeze()  # Otherwise, a row would pay for collections of the earlier rows' data.
             _tell(Ready(row, items, count * each_s))
             while input() == TURN:
+                if count > 1:
+                    turn(1)  # The processor's caches are cold after the turns of the others.
                 _tell(turn(count)[0])
         except EOFError:
             raise

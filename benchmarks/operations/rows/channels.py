@@ -14,9 +14,7 @@ def run(w: World, n: int) -> None:
         lib.publish("news", w.value)
         return [subscription.next(timeout_s=TIMEOUT_S) for subscription in subscriptions]
 
-    w.time(
-        "lib.publish.delivered", delivered, each(n, lambda message: message.value == w.value), n
-    )
+    w.time("lib.publish.delivered", delivered, each(n, lambda message: message.value == w.value), n)
     patterns = [f"p{i}.*" for i in range(many)]
     w.enter_context(lib.subscribe(*(f"c{i}" for i in range(many)), patterns=patterns))
     w.time("lib.publish.beside_patterns", lambda: lib.publish(f"other{w.serial()}", w.value), done)

@@ -1,5 +1,7 @@
 """Maintenances and drains of machines, which last beyond a restart of the instance."""
 
+from functools import partial
+
 from benchmarks.operations.checks import done, has
 from benchmarks.operations.rows.services import address_of, register
 from benchmarks.operations.world import API, World
@@ -20,18 +22,18 @@ def run(w: World, n: int) -> None:
         path = f"{API}/machines/{address_of(half)}"
         return w.http("POST", f"{path}/drain", {}) + w.http("POST", f"{path}/undrain", {})
 
+    def register_again(number: int) -> int:
+        register(w, "web", number, change=w.next_mark())
+        return number
+
+    def is_in(state: str, number: int) -> bool:
+        return f'"state":"{state}"'.encode() in w.http("GET", f"{API}/services/web/i{number}")
+
     w.time("lib.maintenance", begin_and_end, done)
     w.time("rest.drain_machine", drain_and_undrain, has(f"i{half}"))
-    w.time(
-        "rest.register.in_maintenance",
-        lambda: register(w, "web", 0, change=w.next_mark()),
-        has("maintenance"),
-    )
-    w.time(
-        "rest.register.beside",
-        lambda: register(w, "web", half, change=w.next_mark()),
-        has("maintenance", 0),
-    )
+    for name, number, state in (("in_maintenance", 0, "maintenance"), ("beside", half, "passing")):
+        again = partial(register_again, number)
+        w.time(f"rest.register.{name}", again, partial(is_in, state))
     w.time(
         "rest.decisions",
         lambda: w.pages(f"{API}/decisions?limit=1000"),

@@ -37,7 +37,7 @@ def run(w: World, n: int) -> None:
 
     def grant() -> None:
         root.grant_permission("r0", "read", "/more/", prefix=True)
-        root.revoke_permission("r0", "read", "/more/", prefix=True)
+        root.revoke_permission("r0", "/more/", prefix=True)
 
     def add_and_delete() -> None:
         root.add_user("x")
