@@ -69,7 +69,7 @@ def _table(lines: Sequence[Mapping[str, str]]) -> str:
 
 
 def _figures(name: str, row: Row) -> dict[str, str]:
-    figures = {}
+    figures: dict[str, float] = {}
     for title, label in (("small", small(OURS)), ("large", OURS)):
         if label in row:
             figures |= {title: server_ms(row[label]), f"{title} client": client_ms(row[label])}

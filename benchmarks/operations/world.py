@@ -5,7 +5,6 @@ A caller may run with the library of another commit, so this package uses only i
 
 import asyncio
 import gc
-import http.client
 import inspect
 import itertools
 import socket
@@ -17,6 +16,7 @@ import traceback
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, ExitStack
 from functools import cached_property
+from http.client import HTTPConnection, HTTPSConnection
 from typing import Any
 
 import msgspec
@@ -53,7 +53,7 @@ class World(ExitStack):
         """The headers of the last HTTP response, with names in lower case."""
         self.stopwatch = Stopwatch(job.pid, has_workers=self.ours)
         self._serial = itertools.count(1)
-        self._connections: dict[tuple[str, str], tuple[http.client.HTTPConnection, float]] = {}
+        self._connections: dict[tuple[str, str], tuple[HTTPConnection, float]] = {}
         self.run = self.enter_context(asyncio.Runner()).get_loop().run_until_complete
 
     def time(
@@ -199,14 +199,14 @@ class World(ExitStack):
         self.headers = {name.lower(): value for name, value in response.getheaders()}
         return content
 
-    def open_http(self, at: str = "client", user: str = "app") -> http.client.HTTPConnection:
+    def open_http(self, at: str = "client", user: str = "app") -> HTTPConnection:
         address = self.job.addresses[at]
-        connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
+        connection = HTTPConnection(address, timeout=TIMEOUT_S)
         if self.job.certificates:
             context = ssl.create_default_context(cafile=self.job.certificates["app"][0])
             if user:
                 context.load_cert_chain(*self.job.certificates[user][1:])
-            connection = http.client.HTTPSConnection(address, timeout=TIMEOUT_S, context=context)
+            connection = HTTPSConnection(address, timeout=TIMEOUT_S, context=context)
         self.callback(connection.close)
         return connection
 
