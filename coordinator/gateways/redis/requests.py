@@ -15,6 +15,7 @@ SKIPPED_SIZE_BYTES_MAX = 512 << 20
 ANONYMOUS_STRINGS_MAX = 10
 ANONYMOUS_SIZE_BYTES_MAX = 16 << 10
 """The limits on the number of strings in a request, and on the size of each, before a client has logged in."""
+SMALL_SIZE_BYTES = 1024
 
 Queued = tuple[bytes, ...]
 """A request that waits in a transaction.
@@ -23,6 +24,8 @@ The garbage collector does not track tuples of bytes, so a large transaction cau
 """
 
 _NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
+_SMALL_COUNTS = {b"*%d\r\n" % count: count for count in range(1, 10)}
+_SIZE_LINES = [b"$%d" % size for size in range(SMALL_SIZE_BYTES)]
 _ESCAPES = {ord("n"): b"\n", ord("r"): b"\r", ord("t"): b"\t", ord("b"): b"\b", ord("a"): b"\a"}
 _HEXADECIMAL = re.compile(rb"\\x([0-9A-Fa-f]{2})")
 
@@ -97,8 +100,23 @@ class RequestReader:
                     return None
                 if line:
                     return line
+            elif (small := self._read_small()) is not None:
+                return small
             elif not self._read_count():
                 return None
+
+    def _read_small(self) -> Request | None:
+        """Returns a request that is small, complete and has no line break in a string. This is only a shortcut."""
+        start = self._position
+        window = bytes(self._buffer[start : start + min(SMALL_SIZE_BYTES, self._string_size_max)])
+        count = _SMALL_COUNTS.get(window[:4])
+        if count is None or len(lines := window.split(b"\r\n", 2 * count + 1)) < 2 * count + 2:
+            return None
+        strings = tuple(lines[2::2])
+        if lines[1:-1:2] != [_SIZE_LINES[len(string)] for string in strings]:
+            return None
+        self._position += len(window) - len(lines[-1])
+        return Request(strings)
 
     def _read_line(self) -> Request | None:
         """Returns the words of a line; None if it has not arrived completely."""

@@ -1,6 +1,7 @@
 """Parsing requests that are split anywhere."""
 
 import itertools
+import random
 
 import pytest
 from hypothesis import given
@@ -86,3 +87,28 @@ def test_a_string_that_is_too_large_takes_no_memory() -> None:
     assert request is not None and request.oversized == 10_000_000 and request == [b"a"]
     assert reader.next() == [b"PING"]
     assert requests.SKIPPED_SIZE_BYTES_MAX > 10_000_000
+
+
+def test_the_shortcut_for_small_requests_changes_no_result():
+    chance = random.Random(1)
+
+    def read(data, step):
+        reader, found = RequestReader(100), []
+        try:
+            for start in range(0, len(data), step):
+                reader.feed(data[start : start + step])
+                found.extend((each, each.oversized) for each in iter(reader.next, None))
+        except ProtocolError as error:
+            found.append(str(error))
+        return found
+
+    for _ in range(300):
+        data = bytearray()
+        for count in chance.choices(range(12), k=3):
+            data += b"*%d\r\n" % count
+            for string in chance.choices(
+                (b"", b"a", b"$1", b"\r", b"a\r\n$1\r\nb", b"x" * 101), k=count
+            ):
+                data += b"$%d\r\n%b\r\n" % (len(string), string)
+        data[chance.randrange(len(data))] = chance.choice(b"\r\n$*01")
+        assert read(bytes(data), len(data)) == read(bytes(data), 1)
