@@ -95,7 +95,8 @@ RESERVED = {
 }
 """Maps reserved prefixes to the kind of their keys, for keys without a session. The first matching prefix applies."""
 
-_PREFIXES = tuple(RESERVED)
+_TOPS = (b"/services/", b"/system/")
+"""The prefixes of all reserved keys and of all records of decisions."""
 _INSTANCE = re.compile(rb"/services/[^/]+/instances/")
 _OF_INSTANCE = re.compile(rb"/services/[^/]+/(instances|state|checks)/")
 _RECIPE = re.compile(
@@ -150,11 +151,11 @@ def copy_of(item: Item) -> Item | None:
 
 
 def _reserved(key: bytes) -> Kind:
+    if not key.startswith(_TOPS):
+        return Kind.DATA
     if is_record(key):
         return Kind.DECISION
-    if not key.startswith(_PREFIXES):
-        return Kind.DATA
-    return next(kind for prefix, kind in RESERVED.items() if key.startswith(prefix))
+    return next((kind for prefix, kind in RESERVED.items() if key.startswith(prefix)), Kind.DATA)
 
 
 def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/") -> bool:
