@@ -28,7 +28,6 @@ from coordinator_client._transport.credentials import (
     has_password,
 )
 from coordinator_common.addresses import host_in, without_schemes
-from coordinator_common.certificates.tls import VARIABLES
 from coordinator_common.contexts import (
     CONTEXT_VARIABLE,
     ENDPOINTS_DEFAULT,
@@ -42,6 +41,7 @@ from coordinator_common.empty_arguments import LEAVE_OUT, EmptyArgument, MayBeEm
 from coordinator_common.names import NAMES, UNANSWERED, UNRESOLVED
 from coordinator_common.printing import visible
 from coordinator_common.standard_streams import drop_output
+from coordinator_common.tls_settings import VARIABLES
 
 TIMEOUT_S_DEFAULT = 5.0
 

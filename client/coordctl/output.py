@@ -10,26 +10,24 @@ from functools import cached_property
 from itertools import batched, chain
 from typing import Any
 
-from rich.cells import cell_len
+lazy from rich.cells import cell_len
 lazy from rich.console import Console
 lazy from rich.text import Text
 
 from coordinator_client import (
-    Change,
     DeleteResult,
     Event,
     EventBatch,
-    Instance,
     KeyValue,
     KeyVersion,
     PutResult,
     RangeResult,
     TxnResult,
 )
-from coordinator_client._services.instances import join_ports
 from coordinator_common.printing import json_line, spell_key, visible
 from coordinator_common.sizes import size_text
-lazy from coordinator_client import Alarm, Member, MemberStatus, SessionRecord
+lazy from coordinator_client import Alarm, Change, Instance, Member, MemberStatus, SessionRecord
+lazy from coordinator_client._services.instances import join_ports
 
 TABLE_PART_ROWS = 1000
 """The number of rows that are formatted together. Columns may become wider from one batch of rows to the next."""
