@@ -121,9 +121,9 @@ MUTATIONS = [
     ),
     of(
         "a-delete-raises-the-index-of-a-list",
-        "gateways/consul/kv",
-        "index = max(deleted, max(",
-        "index = max(0, max(",
+        "state/keyspace",
+        "return max(written, self.deleted_at(low, high))",
+        "return written",
         "blocking a_delete_raises_the_index",
     ),
     of(
