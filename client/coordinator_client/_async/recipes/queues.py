@@ -206,6 +206,8 @@ class ItemQueue(io.LoopBound):
                 if not changed and until is deadline:
                     return None
                 found = await self._read_free_items()
+                if changed and not found.ids:
+                    self._spread.note(False)
             return id
 
     def _if_free(self, id: str, txn: Txn) -> Txn:
