@@ -71,12 +71,12 @@ def elements_of(cursors: Sequence[Cursor]) -> list[list[Cursor]] | None:
 
 def values_of(tree: Tree, value_of: Callable[[SourceProperty], Any]) -> Any:
     """Returns a copy of the tree in which each `SourceProperty` is replaced by its value."""
+    if isinstance(tree, SourceProperty):
+        # Copy lists and mappings: parsed documents are cached and shared, and a program may add to an empty list.
+        return tree.value.copy() if isinstance(tree.value, (list, dict)) else value_of(tree)
     if isinstance(tree, dict):
         return {key: values_of(each, value_of) for key, each in tree.items()}
-    if isinstance(tree, list):
-        return [values_of(each, value_of) for each in tree]
-    # Copy lists and mappings: parsed documents are cached and shared, and a program may add to an empty list.
-    return tree.value.copy() if isinstance(tree.value, list | dict) else value_of(tree)
+    return [values_of(each, value_of) for each in tree]
 
 
 def written_length(cursor: Cursor) -> int:
@@ -202,16 +202,24 @@ class Merger:
         """
         spend(8 + 3 * len(cursors))
         steps = [entry.steps[at] for entry, at in cursors]
-        lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
-        if self.as_written or any("." in step.text for step in steps):
+        if self.as_written or "." in "".join([step.text for step in steps]):
+            lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
             pairs = list(zip(cursors, lengths, strict=True))
             dotted = DottedKeys({_step(*pair).text for pair in pairs})
-            lengths = [max(length, dotted.length(cursor)) for cursor, length in pairs]
-            steps = list(map(_step, cursors, lengths, strict=True))
+            pairs = [(cursor, max(length, dotted.length(cursor))) for cursor, length in pairs]
+            steps = [_step(*pair) for pair in pairs]
+            following = [(entry, at + length) for (entry, at), length in pairs]
+        else:
+            following = [(entry, at + 1) for entry, at in cursors]
         groups: dict[str, list[tuple[Step, Cursor]]] = {}
-        for (entry, at), length, step in zip(cursors, lengths, steps, strict=True):
-            key = step.text if self.as_written else step.canonical
-            groups.setdefault(key, []).append((step, (entry, at + length)))
+        last: Step | None = None
+        for step, cursor in zip(steps, following, strict=True):
+            if step is not last:  # The properties of a section share its step.
+                last, group = (
+                    step,
+                    groups.setdefault(step.text if self.as_written else step.canonical, []),
+                )
+            group.append((step, cursor))
         for group in groups.values():
             if len(group) == 1:
                 yield group[0][0], [group[0][1]]

@@ -103,10 +103,10 @@ def merged(
     sources = find_sources(entries, request)
     found = Merged(sources, resolve=resolve)
     properties = {}
-    for name, source in found.origins.items():
-        value = found.value_for_json(found.winners[name])
+    for name, entry in found.winners.items():
+        value = found.value_for_json(entry)
         spend(4 + (len(name) + len(str(value))) // CHARACTERS_PER_STEP)
-        properties[str(name)] = {"value": value, "source": source.title}
+        properties[str(name)] = {"value": value, "source": sources[entry.rank].title}
     for name, text in masked_values(found).items() if masks else ():
         properties[name]["masked"] = text
     encode = msgspec.json.encode

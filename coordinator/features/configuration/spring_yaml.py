@@ -6,7 +6,6 @@ import yaml
 
 from coordinator_common.configuration.yaml_text import scalar
 
-
 # libyaml is much faster than Python, but not part of every build of PyYAML.
 _Dumper: Any = type("_Dumper", (getattr(yaml, "CSafeDumper", yaml.SafeDumper),), {})
 
@@ -14,7 +13,7 @@ _Dumper: Any = type("_Dumper", (getattr(yaml, "CSafeDumper", yaml.SafeDumper),),
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
     # Also quote strings that Spring, unlike PyYAML, would read as numbers, such as 1e3.
     style = None if isinstance(scalar(text), str) else "'"
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
+    return yaml.ScalarNode("tag:yaml.org,2002:str", text, style=style)
 
 
 _Dumper.add_representer(str, _represent_text)
