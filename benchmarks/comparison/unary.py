@@ -30,7 +30,10 @@ H2LOAD = "h2load"
 CONNECTIONS = 4
 WARM_UP_S = 1.5
 CONNECT_S = 0.3
-"""With more than `CONNECTIONS`, h2load calls for this time before it counts, so that its handshakes are over."""
+"""With more than `CONNECTIONS`, the rate leaves out this first time, in which the handshakes happen.
+
+h2load's own `--warm-up-time` is not used, because h2load never ends if a handshake outlasts it.
+"""
 ECHO_SERVER = Path(__file__).parent / "echo_server.py"
 GO_CALLERS = Path(__file__).parent / "go_callers.go"
 ECHO_PATH = "coordinator.bench.Echo/Call"
@@ -144,13 +147,7 @@ async def blast_once(
     """
     program = await asyncio.to_thread(_go_program) if blast.go else None
     before_count = await read_write_count()
-    lead_s = _lead_s(blast.connections)
-
-    async def cpu_after_lead() -> float:
-        await asyncio.sleep(lead_s)
-        return cpu_s(system.processes)
-
-    before = asyncio.create_task(cpu_after_lead())
+    before = cpu_s(system.processes)
     path = f"etcdserverpb.KV/{blast.method}"
     scheme = "https" if system.user.tls else "http"
     if program is None:
@@ -160,17 +157,12 @@ async def blast_once(
         )
     else:
         done, length = await _call_from_go(program, system, endpoint, blast, seconds, token)
-    cpu = cpu_s(system.processes) - await before
+    cpu = cpu_s(system.processes) - before
     if blast.writes:
         written = await read_write_count() - before_count
-        slack = SLACK * done + blast.callers
-        if not done - slack <= written <= done * (1 + 3 * lead_s / length) + slack:
+        if abs(written - done) > SLACK * done + blast.callers:
             raise RuntimeError(f"the client made {done} puts, but {written} were applied")
     return Sample(done / length, cpu_us=cpu / done * 1e6)
-
-
-def _lead_s(connections: int) -> float:
-    return CONNECT_S if connections > CONNECTIONS else 0.0
 
 
 @cache
@@ -216,16 +208,17 @@ async def blast_with(
     seconds: float,
     token: str = "",
     connections: int = CONNECTIONS,
-) -> tuple[int, int]:
-    """Runs h2load; returns the number of calls and the time in seconds. Raises RuntimeError if a call fails."""
-    length = max(1, round(seconds))
+) -> tuple[int, float]:
+    """Runs h2load; returns the number of calls and their time at the steady rate. Raises RuntimeError if one fails."""
+    length_s: float = max(1, round(seconds))
+    lead_s = CONNECT_S if connections > CONNECTIONS else 0
     with tempfile.TemporaryDirectory() as folder:
-        body = Path(folder) / "request"
+        body, log = Path(folder) / "request", Path(folder) / "log"
         body.write_bytes(b"\0" + len(request).to_bytes(4, "big") + request)
         words = [
             *(H2LOAD, "-t", "1", "-c", str(connections)),
-            *("-m", str(callers // connections), "-D", str(length)),
-            f"--warm-up-time={_lead_s(connections) * 1e3:.0f}ms",
+            *("-m", str(callers // connections), "-D", f"{(length_s + lead_s) * 1e3:.0f}ms"),
+            *([f"--log-file={log}"] if lead_s else ()),
             *("-d", str(body), "-H", "content-type: application/grpc", "-H", "te: trailers"),
             *(("-H", f"token: {token}") if token else ()),
             url,
@@ -234,13 +227,23 @@ async def blast_with(
             *words, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
         )
         told = (await child.communicate())[0].decode()
+        calls = log.read_text().splitlines() if log.exists() else []
     done = _figure(r"(\d+) succeeded", told)
     if done == 0 or _figure(r"(\d+) failed", told) or _figure(r"(\d+) errored", told):
         raise RuntimeError(f"calls of h2load failed:\n{told}")
     # h2load counts a gRPC error as a success, but the response of an error contains no message.
     if _figure(r"\((\d+)\) data", told) < done * PREFIX_BYTES:
         raise RuntimeError(f"some responses contain no message:\n{told}")
-    return done, length
+    if lead_s:
+        # Each line begins with the time at which the call was sent, in microseconds.
+        sent_s = sorted(int(line.split()[0]) / 1e6 for line in calls)
+        steady_s = [time_s for time_s in sent_s if time_s >= sent_s[0] + lead_s]
+        if len(steady_s) <= callers:
+            raise RuntimeError(
+                f"hardly a call followed the handshakes; is the machine busy?\n{told}"
+            )
+        length_s = done * (steady_s[-1] - steady_s[0]) / len(steady_s)
+    return done, length_s
 
 
 def _figure(pattern: str, told: str) -> int:
