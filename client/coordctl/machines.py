@@ -40,7 +40,7 @@ def list_machines() -> None:
             request.page_token = reply.next_page_token
     printer = options().printer
     rows = (
-        (m.address, " ".join(m.names), m.instances, m.healthy, m.draining, "yes" * m.drained)
+        (m.address, names_of(m), m.instances, m.healthy, m.draining, "yes" * m.drained)
         for m in found
     )
     printer.listing(
@@ -50,8 +50,15 @@ def list_machines() -> None:
         print_error(PARTIAL)
 
 
+def names_of(found: registry_pb2.Machine) -> str:
+    return " ".join(found.names) + (f" and {found.more_names:,} more" if found.more_names else "")
+
+
 def machine_json(found: registry_pb2.Machine) -> dict[str, Any]:
-    return {name: getattr(found, name) for name in MACHINE_FIELDS} | {"names": list(found.names)}
+    names = {"names": list(found.names)} | (
+        {"more_names": found.more_names} if found.more_names else {}
+    )
+    return {name: getattr(found, name) for name in MACHINE_FIELDS} | names
 
 
 @machine.command()

@@ -21,7 +21,7 @@ from coordctl.options import (
 )
 from coordctl.processes.child import Child, require_unix
 from coordctl.processes.command_line import RunsChild
-from coordctl.readable import report_partial, rights_of
+from coordctl.readable import read_readable, report_partial, rights_of
 from coordctl.service_names import ServiceNames, service_names
 from coordctl.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
 from coordinator_client import (
@@ -48,7 +48,7 @@ from coordinator_client._services.instances import (
     service_prefix,
     unlisted_because,
 )
-from coordinator_client._services.service_table import ServiceTable
+from coordinator_client._services.service_table import ServiceTable, read_instances
 from coordinator_client._sync.services.registration import write_state
 from coordinator_client.pb import dead_services_pb2 as pb
 from coordinator_client.pb import registry_pb2
@@ -392,7 +392,11 @@ def death_text(dead: pb.DeadService) -> str:
 
 def list_services(client: Client) -> None:
     failed = failed_services(client)
-    found = {name: client.instances(name, proxies=False) for name in client.services()}
+    # The node's summaries of services don't tell passing instances from those with a warning, so read the keys.
+    keys: dict[str, list[KeyValue]] = {name: [] for name in client.services()}
+    for kv in read_readable(client, ROOT) if keys else ():
+        keys.get(service_of(kv.key), []).append(kv)
+    found = {name: read_instances(name, kvs, proxies=False) for name, kvs in keys.items()}
     if not rights_of(client).allow(Access.READ, ROOT, prefix=True):
         report_partial("services")
     counted = [
@@ -577,11 +581,12 @@ def follow(client: Client, name: str | None, names: ServiceNames) -> Iterator[Ch
 def services_in(batch: EventBatch) -> set[str]:
     """Returns the names of the services whose keys appear in a batch of watch events."""
     keys = [kv.key for kv in batch.kvs] + [event.key for event in batch.events]
-    return {
-        key.decode(errors="replace").removeprefix(ROOT).partition("/")[0]
-        for key in keys
-        if key.startswith(ROOT.encode())
-    }
+    return set(map(service_of, keys))
+
+
+def service_of(key: bytes) -> str:
+    """Returns the name of the folder below /services/ in which a key lies."""
+    return key.decode(errors="replace").removeprefix(ROOT).partition("/")[0]
 
 
 def show_change(change: Change, names: ServiceNames) -> None:

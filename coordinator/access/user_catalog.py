@@ -1,7 +1,7 @@
 """The service catalog as one user sees it: only the services whose keys the user may read."""
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_address
 
@@ -9,8 +9,10 @@ from coordinator.access.user_node import UserNode
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import DEFINITIONS, NODES, ROOT, Instance
+from coordinator.catalog.reading.cache import RevisionCache
 from coordinator.catalog.reading.departures import Death
 from coordinator.catalog.reading.endpoints import EndpointFollower, Wanted
+from coordinator.catalog.reading.groups import NOBODY, By, Group, values_of
 from coordinator.catalog.reading.subscribers import Subscribers, Use
 from coordinator.catalog.reading.subscriptions import EVERY, Subscription
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings
@@ -24,6 +26,10 @@ from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.diagnosis.facts import FailedService, ForeignKeys
 from coordinator_common.services.service_rules import SERVICE_PATTERN
+
+CACHED_NAMES_MAX = 200_000
+"""How many names the cached lists of visible services may have together."""
+_LIST_OVERHEAD_NAMES = 200
 
 
 def keys_of(service: str) -> Selector:
@@ -64,6 +70,8 @@ class UserCatalogs:
         self._uses: dict[Subscription, Use] = {}
         self._subscriptions: dict[Subscription, tuple[UserCatalog, str]] = {}
         self.followers: dict[EndpointFollower, UserNode] = {}
+        self.visible = RevisionCache[tuple[str, ...]](CACHED_NAMES_MAX)
+        """The services that a user may see. The key is the user's `Rights`, which each change of them replaces."""
         node.on_accounts_change(self._check_subscriptions)
 
     def of(self, user: UserNode) -> UserCatalog:
@@ -126,7 +134,30 @@ class UserCatalog:
 
     def services(self) -> tuple[str, ...]:
         names = self._catalog.services()
-        return names if self.shows(EVERY) else tuple(self.among(names))
+        if self.shows(EVERY):
+            return names
+        cache, rights = self._catalogs.visible, self._user.rights
+        if (shown := cache.find(rights, version := self._catalog.names_version)) is None:
+            cache.keep(rights, version, shown := tuple(self.among(names)), _LIST_OVERHEAD_NAMES)
+        return shown
+
+    def grouped(self, by: By) -> Mapping[str, Group]:
+        groups = self._catalog.grouped(by)
+        if self.shows(EVERY):
+            return groups
+        names, services = self.services(), self._catalog.grouped("service")
+        own = {name: services[name] for name in names if name in services}
+        if by == "service":
+            return own
+        shown, keys = frozenset(names), groups.keys()
+        if len(own) < len(groups):
+            keys &= set[str]().union(*(each.derived(values_of, by) for each in own.values()))
+        return {key: group for key in sorted(keys) if (group := groups[key].among(shown))}
+
+    @property
+    def decided_at(self) -> int:
+        """See `Catalog.decided_at`. It is only for caches, because it tells when hidden services change."""
+        return self._catalog.decided_at
 
     def among(self, names: Sequence[str]) -> list[str]:
         """Returns the services in the sorted `names` that the user may see, without scanning the whole list."""
@@ -184,8 +215,8 @@ class UserCatalog:
         if (need := self.lacks_to_operate(service)) is not None:
             raise self._user.refusal(need)
 
-    def service(self, name: str) -> tuple[Instance, ...]:
-        return self._catalog.service(name) if self.shows(name) else ()
+    def service(self, name: str) -> Group:
+        return self._catalog.service(name) if self.shows(name) else NOBODY
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
         return self._catalog.endpoints(name) if self.shows(name) else ()
@@ -203,9 +234,8 @@ class UserCatalog:
 
     def last_change(self) -> int:
         """Returns the highest `changed_at` of the services that the user may see, including removed services."""
-        return max(
-            map(self.changed_at, (EVERY, *self.services(), *self.among(self._catalog.absent())))
-        )
+        names = EVERY, *self.services(), *self.among(self._catalog.absent())
+        return max(map(self._catalog.changed_at, names))
 
     @property
     def defined_at(self) -> int:
@@ -213,12 +243,6 @@ class UserCatalog:
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         return tuple(found for found in self._catalog.at(packed) if self.shows(found.service))
-
-    def nodes(self) -> list[str]:
-        if self.shows(EVERY):
-            return self._catalog.nodes()
-        found = (each.node for name in self.services() for each in self._catalog.service(name))
-        return list(filter(None, dict.fromkeys(found)))
 
     def on_node(self, node: str) -> tuple[Instance, ...]:
         found = self._catalog.on_node(node)

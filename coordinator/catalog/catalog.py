@@ -22,6 +22,7 @@ from coordinator.catalog.instances import NODES, ROOT, ROOT_END, Instance, porta
 from coordinator.catalog.ownership import counts_for
 from coordinator.catalog.reading.departures import Death
 from coordinator.catalog.reading.endpoints import EndpointFollower, EndpointFollowers, Wanted
+from coordinator.catalog.reading.groups import By, Group
 from coordinator.catalog.reading.index import Index
 from coordinator.catalog.reading.subscriptions import Subscription, Subscriptions, services_of
 from coordinator.catalog.service_settings import ServiceSettings
@@ -135,6 +136,11 @@ class Catalog:
         """Returns the names of all services that have an instance or a proxy, ascending."""
         return self._index.services()
 
+    @property
+    def names_version(self) -> object:
+        """A value that is replaced whenever the result of `services` changes."""
+        return self._index.names_version
+
     def emptied(self) -> list[str]:
         """Returns the services that lost their last instance or proxy since the last compaction, ascending."""
         compacted = self._node.state.compacted_revision
@@ -225,7 +231,7 @@ class Catalog:
             *(FailedService(name=self.display_name(name), down_s=down_s(name)) for name in longest),
         )
 
-    def service(self, name: str) -> tuple[Instance, ...]:
+    def service(self, name: str) -> Group:
         """Returns all instances of a service, healthy or not, in order of registration.
 
         The result is empty if there is no such service.
@@ -289,9 +295,17 @@ class Catalog:
         """Returns the instances at an IP address, which is given as 4 or 16 bytes, in order of registration."""
         return self._index.at(packed)
 
-    def nodes(self) -> list[str]:
-        """Returns the names of the machines that have an instance, in no particular order."""
-        return self._index.nodes()
+    def grouped(self, by: By) -> Mapping[str, Group]:
+        """Returns the instances, grouped by an attribute, in ascending order of its value.
+
+        The caller must copy the mapping before it lets other tasks run. The groups never change.
+        """
+        return self._index.grouped(by)
+
+    @property
+    def decided_at(self) -> int:
+        """A revision after which the record of no drain or maintenance has changed. Members may differ on it."""
+        return self._index.decided_at
 
     def on_node(self, node: str) -> tuple[Instance, ...]:
         """Returns the instances on a machine (`Instance.node`), in order of registration."""
@@ -348,6 +362,7 @@ class Catalog:
                 if update.last:
                     # Until the new `Index` is complete, the catalog keeps answering from the old `Index`.
                     self._revision = await self._recall(new, update.revision)
+                    new.decided_at = update.revision
                     self._index, self._seen = new, update.revision
                     self._ready.set()
                     self._subscriptions.reset()

@@ -148,6 +148,10 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     """The id with which the instance was registered."""
     node: str = ""
     """The name of the instance's machine, in lower case. By default, `node_name` derives it from the address."""
+    machine: str = ""
+    """The address of the instance's machine (docs/reference/services.md); empty for the record of a machine."""
+    machine_name: str = ""
+    """The name that a client of Consul or Eureka has given that machine, if any."""
     interface: str = ""
     """The interface that registered the instance, such as `consul`; empty for Coordinator's own interfaces."""
     own: bytes = b""
@@ -203,6 +207,12 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
         return self.state.guarded and self.state.status == "critical"
 
     @property
+    def trouble(self) -> str:
+        """The instance's `node` if its own state or one of its checks is not passing; otherwise empty."""
+        states = self.own_state, *self.checks.values()
+        return "" if all(each.status == "passing" for each in states) else self.node
+
+    @property
     def place(self) -> tuple[int, str]:
         """The sort key for the order of registration."""
         return self.create_revision, self.id
@@ -240,6 +250,8 @@ def parse_fields(
     name, full_id, details = read_definition(service, id, fields, kv)
     address, node = fields["address"], fields.get("node")
     node = node_name(address) if node is None or rules.id_fault(node) else node.lower()
+    own = _own(fields.get("own"))
+    machine, machine_name = ("", "") if service == NODES else _place_of(address, node, own)
     whole = Instance(
         service=service,
         id=id,
@@ -255,7 +267,9 @@ def parse_fields(
         # and its id names that machine. If its field `node` names a different machine, the field is ignored. Otherwise,
         # a user who may write one machine's record could set the checks and metadata of another machine.
         node=id if service == NODES and portable_id(node) != id else node,
-        own=_own(fields.get("own")),
+        machine=machine,
+        machine_name=machine_name,
+        own=own,
     )
     if (shown := definition_without_secrets(fields)) is fields:
         return whole
@@ -289,6 +303,40 @@ def node_name(address: str) -> str:
     if len(packed) == 16:
         return "ip-" + ipaddress.IPv6Address(packed).exploded.replace(":", "-")
     return "ip-" + address.replace(".", "-") if packed else address.lower()
+
+
+class _ReportedMachine(msgspec.Struct, gc=False):
+    """The fields of `Instance.own` in which the clients of Consul and Eureka describe their machine."""
+
+    node_address: str = ""
+    host_name: str = ""
+
+
+_decode_host = msgspec.json.Decoder(_ReportedMachine).decode
+
+
+def normal_address(address: str) -> str:
+    """Returns the canonical spelling of an IP address or a host name."""
+    packed = pack_address(address) if ":" in address else b""
+    normal = str(ipaddress.IPv6Address(packed)) if packed else address.lower()
+    return address if normal == address else normal  # Instances keep no second copy.
+
+
+def _place_of(address: str, name: str, own: bytes) -> tuple[str, str]:
+    """Returns the address and the name of an instance's machine. The name is empty if the machine has none."""
+    try:
+        host = _decode_host(own) if own else _ReportedMachine()
+    except msgspec.DecodeError, ValueError, RecursionError:
+        host = _ReportedMachine()
+    if name == node_name(host.node_address or address):
+        # `Instance.node` is only a default name that was derived from an address, so it is not used. For a Consul
+        # instance without an agent, that address is merely where the registration came from, and does not identify the
+        # machine.
+        name = "" if rules.address_fault(host.host_name) else normal_address(host.host_name)
+    elif host.node_address and not rules.address_fault(host.node_address):
+        address = host.node_address
+    address = normal_address(address)
+    return address, "" if name == address else name
 
 
 def _checks(checks: dict[str, Any] | None) -> Mapping[str, Mapping[str, Any]]:

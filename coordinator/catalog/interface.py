@@ -3,13 +3,14 @@
 The object behind the interface is either the whole catalog, or a view of it that is filtered by a user's rights.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import Protocol
 
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.reading.endpoints import EndpointFollower, Wanted
+from coordinator.catalog.reading.groups import By, Group
 from coordinator.catalog.reading.subscriptions import Subscription
 from coordinator.catalog.service_settings import ServiceSettings
 from coordinator_common.diagnosis.facts import FailedService, ForeignKeys
@@ -61,7 +62,9 @@ class Services(Protocol):
 
     def display_name(self, name: str) -> str: ...
 
-    def service(self, name: str) -> tuple[Instance, ...]: ...
+    def service(self, name: str) -> Group: ...
+
+    def grouped(self, by: By) -> Mapping[str, Group]: ...
 
     def instance(self, name: str, id: str) -> Instance | None: ...
 

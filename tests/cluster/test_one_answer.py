@@ -17,6 +17,8 @@ import grpc
 import pytest
 
 from coordinator.gateways.rest.gateway import ENDPOINTS
+from coordinator.gateways.rest.prometheus import Targets
+from coordinator.gateways.rest.services import ServiceReader
 from coordinator.server.gateways import GATEWAYS
 from coordinator_client import aio
 from coordinator_client.pb import kv_pb2, kv_pb2_grpc
@@ -127,7 +129,7 @@ def test_every_interface_has_a_row() -> None:
         *pb.DESCRIPTOR.services_by_name["Registry"].methods_by_name,
         *(
             each.path
-            for each in ENDPOINTS
+            for each in (*ENDPOINTS, *ServiceReader().endpoints, *Targets().endpoints)
             if each.method == "GET"
             and each.path.startswith(words)
             and "{instance}" not in each.path

@@ -426,7 +426,7 @@ MUTATIONS = [
     ),
     of_services(
         "no-outdated-answers",
-        "gateways/dns/cache",
+        "catalog/reading/cache",
         "if known[0] == revision:",
         "if True:",
         "cache",

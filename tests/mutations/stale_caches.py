@@ -7,7 +7,7 @@ COMPARISON = "tests/cluster/restarts/test_comparison.py::test_a_short_history"
 MUTATIONS = [
     Mutation(
         "stale-dns-answers",
-        "coordinator/gateways/dns/cache.py",
+        "coordinator/catalog/reading/cache.py",
         "if known[0] == revision:",
         "if known[0] <= revision:",
         COMPARISON,

@@ -358,20 +358,22 @@ class RegistryListResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., revision: _Optional[int] = ..., services: _Optional[_Iterable[_Union[ServiceSummary, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., display_names: _Optional[_Mapping[str, str]] = ..., partial: _Optional[bool] = ...) -> None: ...
 
 class Machine(_message.Message):
-    __slots__ = ("address", "names", "instances", "healthy", "draining", "drained")
+    __slots__ = ("address", "names", "instances", "healthy", "draining", "drained", "more_names")
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
     HEALTHY_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     DRAINED_FIELD_NUMBER: _ClassVar[int]
+    MORE_NAMES_FIELD_NUMBER: _ClassVar[int]
     address: str
     names: _containers.RepeatedScalarFieldContainer[str]
     instances: int
     healthy: int
     draining: int
     drained: bool
-    def __init__(self, address: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., instances: _Optional[int] = ..., healthy: _Optional[int] = ..., draining: _Optional[int] = ..., drained: _Optional[bool] = ...) -> None: ...
+    more_names: int
+    def __init__(self, address: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., instances: _Optional[int] = ..., healthy: _Optional[int] = ..., draining: _Optional[int] = ..., drained: _Optional[bool] = ..., more_names: _Optional[int] = ...) -> None: ...
 
 class MachineInstance(_message.Message):
     __slots__ = ("service", "id", "address", "port", "state", "outcome", "error")

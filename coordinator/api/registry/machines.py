@@ -48,7 +48,10 @@ class RegistryMachines:
         slicer = TimeSlicer(user)
         for machine in page:
             message = response.machines.add(
-                address=machine.address, names=machine.names, drained=machine.drained
+                address=machine.address,
+                names=machine.names,
+                drained=machine.drained,
+                more_names=len(machine.all_names) - len(machine.names),
             )
             for instance in machine.instances:
                 message.instances += 1
@@ -61,13 +64,18 @@ class RegistryMachines:
 
     async def _after(self, token: str) -> list[machines.Machine]:
         """Returns the page of machines after `token`, plus one further machine if there are more."""
-        found = await machines.list_machines(self._catalog, self._node)
-        page: list[machines.Machine] = []
+        groups, names = await machines.list_machines(self._catalog, self._node)
+        first: list[tuple[int, bytes, str]] = []
         start, slicer = machines.order_of(token), TimeSlicer(self._node.user)
-        for machine in found:
-            if machines.order_of(machine.address) > start:
-                insort(page, machine, key=lambda each: machines.order_of(each.address))
-                del page[listing.PAGE_LENGTH_MAX + 1 :]
+        for order in map(machines.order_of, groups):
+            if order > start:
+                insort(first, order)
+                del first[listing.PAGE_LENGTH_MAX + 1 :]
+            await slicer.step()
+        page = []
+        for *_, address in first:
+            recorded = names.get(address, ())
+            page.append(await machines.machine_of(self._node, address, groups[address], recorded))
             await slicer.step()
         return page
 

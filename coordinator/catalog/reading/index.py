@@ -4,13 +4,11 @@ An instance has a *definition* key, a *state* key, and a key for the result of e
 a service may list *proxies*, such as load balancers, which callers use in place of the instances.
 """
 
-from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from operator import attrgetter
 from time import monotonic
-from typing import AnyStr
+from typing import get_args
 
 from coordinator.catalog.health import CheckResult, parse_result, with_health
 from coordinator.catalog.instances import (
@@ -27,6 +25,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.catalog.reading.audience import CALLERS
 from coordinator.catalog.reading.departures import Departures
+from coordinator.catalog.reading.groups import By, Group, Groups
 from coordinator.catalog.reading.overall_health import overall_health
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
 from coordinator.state.model import Event, KeyValue
@@ -36,9 +35,6 @@ EMPTIED_MAX = 1_000
 """The largest number of services that are remembered after they have lost their last instance."""
 ABSENT_MAX = 10_000
 """The largest number of nonexistent services for which the revision of the last change is remembered."""
-_PLACE = attrgetter("create_revision", "id")
-"""A function that returns the same sort key as `Instance.place`, but is faster because it runs no Python code."""
-_PLACE_AMONG_SERVICES = attrgetter("create_revision", "id", "service")
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -49,10 +45,6 @@ class _Service:
     states: dict[str, InstanceState] = field(default_factory=dict)
     results: dict[str, dict[str, CheckResult]] = field(default_factory=dict)
     """The results of checks, by the id of the instance and the name of the check."""
-    order: list[Instance] = field(default_factory=list)
-    """The instances in order of registration (`Instance.place`)."""
-    listed: tuple[Instance, ...] | None = None
-    """A cached copy of `order`; None if no copy was made since the last change."""
     spares: int = 0
     """The number of *spare* instances, which have lost their sessions but are kept as a last resort for callers."""
     statuses: Counter[str] = field(default_factory=Counter)
@@ -71,7 +63,7 @@ class _Service:
 
 
 class Index:
-    """Instances by service and by address.
+    """Instances by service, by address and by machine.
 
     The cost of applying a change hardly depends on the size of the service. Only the first request for the service's
     instances after a change takes linear time, because it copies their list.
@@ -82,10 +74,11 @@ class Index:
         self._names: dict[str, None] = {}
         """Services with an instance or a proxy."""
         self._names_listed: tuple[str, ...] | None = None
+        self.names_version = object()
         self.emptied: dict[str, int] = {}
         """The services that most recently ceased to exist, each with the revision of its end; the oldest first."""
-        self._addresses: dict[bytes, dict[tuple[str, str], None]] = {}
-        self._nodes: dict[str, dict[tuple[str, str], None]] = {}
+        self._groups = {by: Groups[str](by) for by in get_args(By)}
+        self._addresses = Groups[bytes]("packed")
         self._checked: dict[tuple[str, str], None] = {}
         """The service name and the id of each instance that declares health checks."""
         self.absent: dict[str, int] = {}
@@ -99,15 +92,15 @@ class Index:
         """
         self.defined_at = 0
         """The revision at which a definition or settings were last written or deleted."""
+        self.decided_at = 0
+        """A revision after which the record of no drain or maintenance has changed."""
         self.down: dict[str, float] = {}
         """Services with a critical instance and no healthy one, each with the monotonic time at which that began."""
         self.unavailable: set[str] = set()
         """Services that have instances, but neither a healthy nor a critical one."""
         self.foreign: dict[str, dict[bytes, None]] = {}
         """For each service, existing or not, the keys below its prefix that don't fit the catalog's layout."""
-        # The lambda must not refer to `self`, because that would make a reference cycle.
-        services = self._services
-        self.departures = Departures(lambda name: name in services and bool(services[name].order))
+        self.departures = Departures(self._groups["service"].members.__contains__)
 
     # --- queries ------------------------------------------------------------------------------------
 
@@ -117,22 +110,20 @@ class Index:
             self._names_listed = tuple(sorted(self._names))
         return self._names_listed
 
-    def service(self, name: str) -> tuple[Instance, ...]:
+    def service(self, name: str) -> Group:
         """Returns the instances of a service in order of registration; empty if there is no such service."""
-        service = self._services.get(name)
-        if service is None:
-            return ()
-        if service.listed is None:
-            service.listed = tuple(service.order)
-        return service.listed
+        return self._groups["service"].get(name)
+
+    def grouped(self, by: By) -> Mapping[str, Group]:
+        """See `Catalog.grouped`."""
+        return self._groups[by].all()
 
     def registered_name(self, name: str) -> str:
         """Returns a service's name as it was spelled in the registration of its oldest instance.
 
         If the service has no instance, its first proxy gives the name. The result is empty if it has no proxy either.
         """
-        service = self._services.get(name)
-        present = () if service is None else service.order or service.settings.proxies
+        present = self._groups["service"].members.get(name) or self.settings(name).proxies
         return present[0].name if present else ""
 
     def settings(self, name: str) -> ServiceSettings:
@@ -167,23 +158,11 @@ class Index:
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address, given as 4 or 16 bytes, in order of registration."""
-        return self._in_order(self._addresses.get(packed, ()))
-
-    def nodes(self) -> list[str]:
-        """Returns the names of the machines that have an instance, in no particular order."""
-        return list(self._nodes)
+        return self._addresses.get(packed)
 
     def on_node(self, node: str) -> tuple[Instance, ...]:
         """Returns the instances on a machine, in order of registration."""
-        return self._in_order(self._nodes.get(node, ()))
-
-    def _in_order(self, pairs: Iterable[tuple[str, str]]) -> tuple[Instance, ...]:
-        """Returns the instances with these service names and ids, in an order that depends only on their keys.
-
-        The order of `pairs` is that in which this index got the keys, which changes when the node restarts.
-        """
-        found = [self._services[name].instances[id] for name, id in pairs]
-        return tuple(sorted(found, key=_PLACE_AMONG_SERVICES))
+        return self._groups["node"].get(node)
 
     def instance(self, name: str, id: str) -> Instance | None:
         """Returns one instance, or None."""
@@ -239,8 +218,8 @@ class Index:
         service = self._services.setdefault(name, _Service())
         service.revision = revision
         if kind == DEFINITIONS:
-            self._replace(name, service, id, parse_instance(name, id, kv, PASSING))
-            self._update_health(service, id)
+            self.defined_at = revision
+            self._replace(service, id, parse_instance(name, id, kv, PASSING))
         elif kind == SETTINGS:
             service.settings = parse_settings(name, kv)
             self.defined_at = revision
@@ -260,6 +239,8 @@ class Index:
             self._update_names(name, service)
         elif (above := service_of_foreign_key(kv.key)) is not None:
             self.foreign.setdefault(above, {})[kv.key] = None
+        else:
+            self.decided_at = revision
 
     def delete(self, key: bytes, revision: int) -> None:
         """Applies the deletion of a key."""
@@ -271,7 +252,8 @@ class Index:
         service = self._services.setdefault(name, _Service())
         service.revision = revision
         if kind == DEFINITIONS:
-            self._replace(name, service, id, None)
+            self.defined_at = revision
+            self._replace(service, id, None)
         elif kind == SETTINGS:
             service.settings = NO_SETTINGS
             self.defined_at = revision
@@ -286,6 +268,8 @@ class Index:
                 self.foreign[above].pop(key, None)
                 if not self.foreign[above]:
                     del self.foreign[above]
+            else:
+                self.decided_at = revision
             return
         name, id, check = parts
         service = self._services.setdefault(name, _Service())
@@ -299,34 +283,23 @@ class Index:
 
     def _update_health(self, service: _Service, id: str) -> None:
         """Derives the overall state of an instance again, after its state key or a check result has changed."""
-        old = service.instances.get(id)
-        if old is not None:
-            state, results = service.states.get(id, PASSING), service.results.get(id, {})
-            new = service.instances[id] = with_health(old, state, results)
-            service.count(old, -1)
-            service.count(new, 1)
-            service.order[bisect_left(service.order, old.place, key=_PLACE)] = new
-            service.listed = None
+        self._replace(service, id, service.instances.get(id))
 
-    def _replace(self, name: str, service: _Service, id: str, new: Instance | None) -> None:
-        self.defined_at = service.revision
+    def _replace(self, service: _Service, id: str, new: Instance | None) -> None:
+        """Removes the instance with this id, and adds `new` with its present state."""
         old = service.instances.pop(id, None)
         if old is not None:
-            del service.order[bisect_left(service.order, old.place, key=_PLACE)]
             service.count(old, -1)
-            _forget(self._addresses, old.packed, old)
-            _forget(self._nodes, old.node, old)
-            self._checked.pop((name, id), None)
         if new is not None:
-            service.instances[id] = new
+            state, results = service.states.get(id, PASSING), service.results.get(id, {})
+            new = service.instances[id] = with_health(new, state, results)
             service.count(new, 1)
-            insort(service.order, new, key=_PLACE)
-            self._nodes.setdefault(new.node, {})[name, id] = None
-            if new.packed:
-                self._addresses.setdefault(new.packed, {})[name, id] = None
-            if new.check_definitions:
-                self._checked[name, id] = None
-        service.listed = None
+        if new is not None and new.check_definitions:
+            self._checked[new.service, id] = None
+        elif old is not None:
+            self._checked.pop((old.service, id), None)
+        for groups in (*self._groups.values(), self._addresses):
+            groups.replace(old, new)
 
     def _update_names(self, name: str, service: _Service) -> None:
         """Updates the lists of service names after a service has changed. Forgets the service if it has no key left."""
@@ -340,7 +313,7 @@ class Index:
         else:
             self.down.pop(name, None)
         if service.present != (name in self._names):
-            self._names_listed = None
+            self._names_listed, self.names_version = None, object()
             if service.present:
                 self._names[name] = None
                 self.emptied.pop(name, None)
@@ -365,13 +338,3 @@ class Index:
         self.absent[name] = revision
         if len(self.absent) > ABSENT_MAX:
             self._evicted = max(self._evicted, self.absent.pop(next(iter(self.absent))))
-
-
-def _forget[AnyStr: (bytes, str)](
-    groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance
-) -> None:
-    """Removes the instance `old` from `groups[key]`. An empty `key` means that the instance is in no group."""
-    if key:
-        del groups[key][old.service, old.id]
-        if not groups[key]:
-            del groups[key]

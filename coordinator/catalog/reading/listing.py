@@ -15,6 +15,7 @@ from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.audience import BALANCERS, Audience
 from coordinator.catalog.reading.endpoints import is_last_resort
+from coordinator.catalog.reading.groups import NOBODY, Group
 from coordinator.catalog.reading.overall_health import ServiceHealth, overall_health
 from coordinator.catalog.reading.subscriptions import Change, Step, Surroundings
 from coordinator.errors import invalid
@@ -191,18 +192,20 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
     wanted = names[start : start + _page_length(limit)]
     sizes = (len(name) + ITEM_OVERHEAD_BYTES for name in wanted)
     wanted = wanted[: fit(sizes, node.limits.range_reply_size_bytes_max)]
-    # The instances are collected without yielding to other tasks, so that they are all of one revision. Counting them
-    # takes longer, and may yield.
-    found = [(name, catalog.service(name)) for name in wanted]
+    # The instances are collected without yielding to other tasks, so that they are all of one revision.
+    groups = catalog.grouped("service")
     summaries, slicer = [], TimeSlicer(node.user)
-    for name, instances in found:
-        statuses = Counter[str]()
-        for part in slices(instances):
-            statuses.update(instance.state.status for instance in part)
-            await slicer.step()
-        healthy, health = sum(statuses[each] for each in HEALTHY), overall_health(statuses)
-        summaries.append(Summary(name, len(instances), healthy, statuses["warning"], health))
+    for name, instances in [(name, groups.get(name, NOBODY)) for name in wanted]:
+        summaries.append(instances.derived(_summary, name))
+        if slicer.due:
+            await slicer.pause()
     return Page(revision, summaries, wanted[-1] if start + len(wanted) < len(names) else "")
+
+
+def _summary(instances: Group, name: str) -> Summary:
+    statuses = Counter(map(attrgetter("state.status"), instances))
+    healthy, health = sum(statuses[each] for each in HEALTHY), overall_health(statuses)
+    return Summary(name, len(instances), healthy, statuses["warning"], health)
 
 
 async def display_names(catalog: Services, user: str, names: Iterable[str]) -> dict[str, str]:

@@ -7,27 +7,27 @@ caller who may not write the record drains only the present processes.
 """
 
 import asyncio
-import ipaddress
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import batched, islice
+from operator import attrgetter
 from typing import Literal, NamedTuple
 
 import msgspec
 
 from coordinator.catalog.encoding import definition_key, encode_state, state_key
 from coordinator.catalog.instances import (
-    NODES,
     PASSING,
     Instance,
     InstanceState,
-    node_name,
+    normal_address,
     pack_address,
     parse_instance,
     parse_state,
 )
 from coordinator.catalog.interface import Services
+from coordinator.catalog.reading.groups import Group, values_of
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import format_5, states, writes
 from coordinator.catalog.writing.results import may
@@ -53,44 +53,11 @@ TOGETHER = 64
 
 _RECORD_SIZE_BYTES_MAX = 32 << 10
 """The names in a larger record are ignored. The nodes write none that is so large."""
+_PLACE = attrgetter("machine", "machine_name")
 _RIGHTS = f"the right to read all services, and to write below {decisions.MACHINES.decode()}"
 
 
 # --- what runs where --------------------------------------------------------------------------------
-
-
-class _ReportedMachine(msgspec.Struct, gc=False):
-    """The fields of `Instance.own` in which the clients of Consul and Eureka describe their machine."""
-
-    node_address: str = ""
-    host_name: str = ""
-
-
-_decode_host = msgspec.json.Decoder(_ReportedMachine).decode
-
-
-def _normal(address: str) -> str:
-    """Returns the canonical spelling of an IP address or a host name."""
-    packed = pack_address(address) if ":" in address else b""
-    return str(ipaddress.IPv6Address(packed)) if packed else address.lower()
-
-
-def place_of(instance: Instance) -> tuple[str, str]:
-    """Returns the address and the name of an instance's machine. The name is empty if the machine has none."""
-    address, name = instance.address, instance.node
-    try:
-        host = _decode_host(instance.own) if instance.own else _ReportedMachine()
-    except msgspec.DecodeError, ValueError, RecursionError:
-        host = _ReportedMachine()
-    if name == node_name(host.node_address or address):
-        # `instance.node` is only a default name that was derived from an address, so it is not used. For a Consul
-        # instance without an agent, that address is merely where the registration came from, and does not identify the
-        # machine.
-        name = "" if rules.address_fault(host.host_name) else _normal(host.host_name)
-    elif host.node_address and not rules.address_fault(host.node_address):
-        address = host.node_address
-    address = _normal(address)
-    return address, "" if name == address else name
 
 
 @dataclass(slots=True)
@@ -125,34 +92,34 @@ def order_of(address: str) -> tuple[int, bytes, str]:
     return len(packed), packed, address
 
 
-async def _placed(catalog: Services, user: str) -> AsyncIterator[tuple[Instance, str, str]]:
-    slicer = TimeSlicer(user)
-    for service in catalog.services():
-        for instance in () if service == NODES else catalog.service(service):
-            if slicer.due:
-                await slicer.pause()
-            yield instance, *place_of(instance)
-
-
 def drained_address(key: bytes) -> str:
     """Returns the address of the machine whose record has this key."""
-    return _normal(key.removeprefix(decisions.MACHINES).decode(errors="replace"))
+    return normal_address(key.removeprefix(decisions.MACHINES).decode(errors="replace"))
 
 
-async def list_machines(catalog: Services, node: Node) -> list[Machine]:
-    """Returns all machines, in no particular order. A user who may see all services also gets empty, drained ones."""
-    found: dict[str, Machine] = {}
-    async for instance, address, name in _placed(catalog, node.user):
-        if address not in found:
-            found[address] = Machine(address, drained=_has_record(node, address))
-        found[address].add(instance, name)
+async def list_machines(
+    catalog: Services, node: Node
+) -> tuple[dict[str, Group], dict[str, list[str]]]:
+    """Returns the instances of each machine, and the recorded names of each drained machine, by address.
+
+    Only a user who may see all services gets the names, and the drained machines that have no instances.
+    """
+    drained: dict[str, list[str]] = {}
     if catalog.shows(EVERY) and node.state.version >= DECISIONS_VERSION:
         async for record in stored_below(node, decisions.MACHINES):
-            address = drained_address(record.key)
-            machine = found.setdefault(address, Machine(address, drained=True))
-            for name in _names_in(record):
-                machine.add_name(name)
-    return list(found.values())
+            drained.setdefault(drained_address(record.key), []).extend(_names_in(record))
+    return {address: Group() for address in drained} | {**catalog.grouped("machine")}, drained
+
+
+async def machine_of(node: Node, address: str, group: Group, recorded: Iterable[str]) -> Machine:
+    """Returns a machine that `list_machines` has found."""
+    machine = Machine(address, drained=not group or _has_record(node, address))
+    slicer = TimeSlicer(node.user)
+    for instance in sorted(group, key=attrgetter("service")):
+        machine.add(instance, instance.machine_name)
+        await slicer.step()
+    machine.all_names |= dict.fromkeys(recorded)
+    return machine
 
 
 async def stored_below(
@@ -208,18 +175,31 @@ def would_last(node: Node, catalog: Services, address: str) -> bool:
 
 async def addresses_in_use(catalog: Services, user: str) -> set[str]:
     """Returns every address whose drain would match an instance."""
-    return {each async for found, *_ in _placed(catalog, user) for each in _addresses_of(found)}
+    found, slicer = set[str](), TimeSlicer(user)
+    for group in [*catalog.grouped("machine").values()]:
+        found |= group.derived(_addresses_in)
+        await slicer.step()
+    return found
 
 
 def _addresses_of(instance: Instance) -> tuple[str, str]:
-    return place_of(instance)[0], _normal(instance.address)
+    return instance.machine, normal_address(instance.address)
+
+
+def _addresses_in(group: Group) -> frozenset[str]:
+    return frozenset((group[0].machine, *map(normal_address, values_of(group, "address"))))
+
+
+def _words_for(group: Group) -> frozenset[str]:
+    """Returns the addresses and names by which some instance of a machine is found."""
+    return _addresses_in(group) | values_of(group, "machine_name")
 
 
 async def find_machine(catalog: Services, node: Node, wanted: str) -> Machine:
     """Returns the machine with the address `wanted`, or else the only machine with that name. Raises RequestError."""
     if (fault := rules.id_fault(wanted)) is not None:
         raise invalid("machine", fault)
-    wanted = _normal(wanted)
+    wanted = normal_address(wanted)
     machine, addresses = await _gather(catalog, node, wanted)
     if wanted in addresses or (machine.drained and not addresses and catalog.shows(EVERY)):
         return machine
@@ -243,10 +223,18 @@ async def _gather(catalog: Services, node: Node, wanted: str) -> tuple[Machine, 
     Returns these instances as a `Machine`, and the set of the addresses of their machines.
     """
     machine, addresses = Machine(wanted, drained=_has_record(node, wanted)), set[str]()
-    async for instance, address, name in _placed(catalog, node.user):
+    near, slicer = list[Instance](), TimeSlicer(node.user)
+    for group in [*catalog.grouped("machine").values()]:
+        if wanted in group.derived(_words_for):
+            near += group
+        if slicer.due:
+            await slicer.pause()
+    for instance in sorted(near, key=attrgetter("service", "create_revision", "id")):
+        address, name = instance.machine, instance.machine_name
+        await slicer.step()
         # A container or an external service has an address of its own, which differs from its machine's address. Asking
         # for that address selects only the instances that have it, not everything on their machine.
-        by_address = wanted in (address, _normal(instance.address))
+        by_address = wanted in _addresses_of(instance)
         if by_address or name == wanted:
             machine.add(instance, "" if name == wanted else name)
             addresses.add(wanted if by_address else address)
@@ -419,7 +407,7 @@ async def _change(
             # The instance's registration has changed since the machine's instances were listed. Another program, on
             # another machine, may have taken the instance's id.
             new = parse_instance(service, id, definition, PASSING)
-            if new is None or place_of(new) != place_of(instance):
+            if new is None or _PLACE(new) != _PLACE(instance):
                 raise _NoWrite(gone)
         shown = decisions.PASSING if stored is None else stored.value
         if (value := change(instance, shown)) is None:

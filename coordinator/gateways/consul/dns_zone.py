@@ -48,7 +48,7 @@ from coordinator.gateways.consul.services.records import (
 )
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns import records as render
-from coordinator.gateways.dns.messages import Answer
+from coordinator.gateways.dns.messages import INSTANCES_MAX, Answer
 from coordinator.gateways.dns.names import (
     Kind,
     Labels,
@@ -61,7 +61,7 @@ from coordinator.gateways.dns.names import (
 from coordinator.gateways.dns.queries import AAAA, NXDOMAIN, SERVFAIL, TXT, A, Query
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.subsets import ring_of
-from coordinator.gateways.dns.zone import INSTANCES_MAX, Zone
+from coordinator.gateways.dns.zone import Zone
 from coordinator.gateways.dns.zones import Zones
 from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM

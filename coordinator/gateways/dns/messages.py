@@ -26,6 +26,8 @@ from coordinator.gateways.dns.records import Record, read_record, wire_of
 from coordinator.gateways.dns.subsets import for_client, ring_of
 
 MESSAGE_SIZE_BYTES_MAX = 65_535
+INSTANCES_MAX = 1_000
+"""The maximum number of instances in one answer."""
 SHUFFLED_MAX = 64
 """The maximum number of records that are shuffled. A longer list is only rotated at random, which is cheaper."""
 _POINTERS_END = 0x4000
@@ -130,7 +132,7 @@ def _fitting(
     `with_addresses` reserves room for the A or AAAA record of each host that an SRV or NS record points to. Proxies
     such as HAProxy need these records, because they use a truncated answer without asking again over TCP.
     """
-    most = min(len(records), message.room // _RECORD_SIZE_BYTES_MIN)
+    most = min(len(records), INSTANCES_MAX, message.room // _RECORD_SIZE_BYTES_MIN)
     first = for_client(records, wire_of, client, most)
     end, with_pointers, with_names = len(message.content), 0, 0
     targets: set[bytes] = set()

@@ -2,7 +2,8 @@
 
 import struct
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+
+import msgspec
 
 from coordinator.gateways.dns.queries import AAAA, HINFO, IN, NS, PTR, SOA, SRV, TXT, A
 
@@ -19,8 +20,7 @@ _SRV = struct.Struct(">HHH")
 _SOA = struct.Struct(">5I")
 
 
-@dataclass(frozen=True, slots=True)
-class Record:
+class Record(msgspec.Struct, frozen=True, gc=False):
     """One record of an answer."""
 
     wire: bytes

@@ -1,9 +1,7 @@
 """Answers DNS queries about the services' domain from the catalog.
 
 Answers come from this node's applied state, and only contain usable endpoints. The records of a service are encoded
-once for each revision of the service. A very large service is the exception, because encoding all its instances would
-block the event loop, and no client can use them all. Each query then encodes only the subset of the instances that its
-client gets.
+once for each revision of the service.
 """
 
 import copy
@@ -17,10 +15,10 @@ from coordinator import limit_log
 from coordinator.catalog.instances import PROTOCOL, Instance
 from coordinator.catalog.interface import CheckedServices, Services
 from coordinator.catalog.reading.audience import Audience
+from coordinator.catalog.reading.cache import RevisionCache
 from coordinator.catalog.reading.endpoints import choose
 from coordinator.gateways.dns import records as render
-from coordinator.gateways.dns.cache import RevisionCache
-from coordinator.gateways.dns.messages import SHUFFLED_MAX, Answer
+from coordinator.gateways.dns.messages import INSTANCES_MAX, SHUFFLED_MAX, Answer
 from coordinator.gateways.dns.names import (
     Kind,
     Labels,
@@ -45,18 +43,15 @@ from coordinator.gateways.dns.queries import (
     Query,
 )
 from coordinator.gateways.dns.records import Record, wire_of
-from coordinator.gateways.dns.subsets import for_client, ring_of
+from coordinator.gateways.dns.subsets import ring_of
 from coordinator_common.services.service_rules import DNS_USER
 
 HOSTS_MAX = 8
 """The maximum number of host names that are looked up for one answer."""
 FOLLOWED_MAX = 16
 """The maximum number of host names in the node's own zones that `Zone.resolve` follows for one answer."""
-INSTANCES_MAX = 1_000
-"""The maximum number of instances whose records are encoded for one answer."""
 NAME_LENGTH_MAX = 253
 CACHED_INSTANCES_MAX = 100_000
-CACHED_RECORDS_MAX = 50_000
 
 _ADDRESS_SIZES = {A: 4, AAAA: 16}
 
@@ -132,7 +127,7 @@ class Zone:
         """
         self._chosen: RevisionCache[Sequence[Instance]] = RevisionCache(CACHED_INSTANCES_MAX)
         self._groups: RevisionCache[InstanceGroups] = RevisionCache(CACHED_INSTANCES_MAX)
-        self._rendered: RevisionCache[Sequence[Record]] = RevisionCache(CACHED_RECORDS_MAX)
+        self._rendered: RevisionCache[Sequence[Record]] = RevisionCache(CACHED_INSTANCES_MAX)
 
     def _name(self, domain: Labels) -> None:
         self._domain = domain
@@ -313,15 +308,12 @@ class Zone:
         chosen = self._chosen.get(asked, revision, partial(_choose, every, query.type))
         if query.type in _ADDRESS_SIZES and chosen and not chosen[0].packed:
             return self._hosts(chosen)
-        more = len(chosen) > INSTANCES_MAX
-        if more:
-            ring = self._chosen.get((*asked, "ring"), revision, partial(ring_of, chosen, _name_of))
-            part = for_client(ring, _name_of, query.client, INSTANCES_MAX)
-            found = self._render(query.type, named, part, ttl)
-        else:
-            make = partial(self._render, query.type, named, chosen, ttl)
-            found = self._rendered.get(asked, revision, make)
-        return self._positive(query, found, more)
+        # TXT records may be large, and nobody balances load with them.
+        more = query.type == TXT and len(chosen) > INSTANCES_MAX
+        make = partial(
+            self._render, query.type, named, chosen[:INSTANCES_MAX] if more else chosen, ttl
+        )
+        return self._positive(query, self._rendered.get(asked, revision, make), more)
 
     def _hosts(self, chosen: Sequence[Instance]) -> Answer:
         """Returns the answer for a service whose instances only have host names.
@@ -386,10 +378,6 @@ class Zone:
 
 _ONLY_SRV = (Kind.SERVICE_SRV, Kind.PORT)
 _SERVICE_TYPES = (A, AAAA, SRV, TXT)
-
-
-def _name_of(instance: Instance) -> bytes:
-    return f"{instance.address} {instance.port}".encode()
 
 
 def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:

@@ -45,11 +45,9 @@ ENDPOINTS = (
     *ranges.ENDPOINTS,
     *watch.ENDPOINTS,
     *history.ENDPOINTS,
-    *services.ENDPOINTS,
     *endpoint_lists.ENDPOINTS,
     *instances.ENDPOINTS,
     *subscribers.ENDPOINTS,
-    *prometheus.ENDPOINTS,
     *sessions.ENDPOINTS,
     *cluster.ENDPOINTS,
     *channels.ENDPOINTS,
@@ -64,6 +62,7 @@ def setup(host: Host) -> None:
     host.task("live figures", live.run)
     checks = host.shared(WriteChecks)
     api.add((*keys.KeyWriter(checks).endpoints, *transactions.Transactions(checks).endpoints))
+    api.add((*services.ServiceReader().endpoints, *prometheus.Targets().endpoints))
     api.add((*ENDPOINTS, *live.endpoints))
     system = host.acting_as(SYSTEM).node
     for reader in (InstanceReader(system), LockReader(system), AuditReader(host.audit)):

@@ -15,7 +15,6 @@ from coordinator.catalog.encoding import (
 )
 from coordinator.catalog.health import is_current
 from coordinator.catalog.reading import past
-from coordinator.catalog.writing import machines
 from coordinator.catalog.writing.instance_sessions import metadata_of, session_with
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest import decision_previews as previews
@@ -172,7 +171,7 @@ class InstanceReader:
         return InstanceDetails(
             instance=described,
             key=key.decode(),
-            machine=None if service == instances.NODES else machines.place_of(found)[0],
+            machine=found.machine or None,
             interface=interface_of(self._system, found),
             last_healthy=bool(impact.stranded),
             drain_lasts=previews.lasts(node, recorded=False),

@@ -1,14 +1,17 @@
 """Tables of all services and of all machines. The node filters and sorts them, so a client needs only one page."""
 
-from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
+from operator import attrgetter, itemgetter
 from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from coordinator.catalog.instances import Instance
+from coordinator.catalog.reading.groups import Group
+from coordinator.catalog.reading.listing import SLICE_INSTANCES
 from coordinator.catalog.reading.overall_health import overall_health
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines
@@ -210,8 +213,6 @@ class Tables:
     def __init__(self, system: User) -> None:
         """`system` must have the right to see all services, and the session of every instance."""
         self._system = system
-        self._services: dict[str, tuple[int, _Entry]] = {}
-        """Caches each service's revision and row. All users share the cache, as a row does not depend on the user."""
         self.endpoints = (
             Endpoint("GET", "/overview/services", self.list_service_rows),
             Endpoint("GET", "/machines", self.list_machines),
@@ -229,20 +230,14 @@ class Tables:
         start = number_of(query.next)
         await catch_up(call)
         catalog, entries, slicer = call.caller.catalog, [], TimeSlicer(call.node.user)
-        if len(self._services) > 2 * len(self._system.catalog.services()):
-            self._services = {}
-        dead = catalog.dead()
+        dead, groups, build = catalog.dead(), {**catalog.grouped("service")}, self._of_service
         for name in dict.fromkeys((*catalog.services(), *catalog.emptied(), *dead)):
-            revision, known = catalog.revision_of(name), self._services.get(name)
-            if known is None or known[0] != revision:
-                known = revision, await self._entry(name, catalog.service(name), slicer)
-                if revision:
-                    self._services[name] = known
-            entry = known[1]
+            entry = await (groups.get(name) or Group()).awaited(build, name)
             if name in dead and not entry.row.instances:
                 entry = entry._replace(row=replace(entry.row, health="dead"))
             entries.append(entry)
-            await slicer.step()
+            if slicer.due:
+                await slicer.pause()
         return await _table(call, query, start, entries)
 
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
@@ -253,21 +248,30 @@ class Tables:
         """
         start = number_of(query.next)
         await catch_up(call)
-        found = await machines.list_machines(call.caller.catalog, call.node)
-        slicer = TimeSlicer(call.node.user)
-        entries = [await self._entry(m.address, m.instances, slicer, [*m.all_names]) for m in found]
+        groups, drained = await machines.list_machines(call.caller.catalog, call.node)
+        entries, slicer, build = [], TimeSlicer(call.node.user), self._of_machine
+        for address, group in groups.items():
+            entries.append(await group.awaited(build, address, drained.get(address, ())))
+            if slicer.due:
+                await slicer.pause()
         return await _table(call, query, start, entries)
 
+    async def _of_service(self, group: Group, name: str) -> _Entry:
+        return await self._entry(name, group)
+
+    async def _of_machine(self, group: Group, address: str, recorded: Sequence[str]) -> _Entry:
+        machine = await machines.machine_of(self._system.node, address, group, recorded)
+        return await self._entry(address, machine.instances, [*machine.all_names])
+
     async def _entry(
-        self,
-        name: str,
-        instances: Sequence[Instance],
-        slicer: TimeSlicer,
-        names: list[str] | None = None,
+        self, name: str, instances: Sequence[Instance], names: list[str] | None = None
     ) -> _Entry:
-        """Builds the row of a machine or a service. `names` are the machine's names, and None for a service."""
+        """Builds the row of a machine or a service. `names` are the machine's names, and None for a service.
+
+        A row depends only on its instances, so all users who see these share it.
+        """
         states, interfaces, versions, tags, services = (Counter[str]() for _ in range(5))
-        spelled = set[str]()
+        spelled, slicer = set[str](), TimeSlicer(self._system.node.user)
         for instance in instances:
             states[instance.state.status] += 1
             services[instance.service] += 1
@@ -320,38 +324,52 @@ def _most(counts: Counter[str], count: int = VALUES_IN_ROW) -> dict[str, int]:
     return dict(counts.most_common(count))
 
 
+def _passes(query: TableQuery, entry: _Entry) -> bool:
+    row = entry.row
+    return (
+        finds(query.search, [entry.text])
+        and finds(query.text, [entry.text], _terms(row))
+        and query.health in (None, row.health)
+        and (not query.tag or query.tag in entry.tags)
+        and (not query.interface or query.interface in row.interfaces)
+    )
+
+
+def _slices(entries: list[_Entry]) -> Iterator[list[_Entry]]:
+    """Yields the entries in parts that are quick to process. An entry with many instances may have many tags."""
+    start = size = 0
+    for end, entry in enumerate(entries, 1):
+        if (size := size + 1 + entry.row.instances) >= 2 * SLICE_INSTANCES or end == len(entries):
+            yield entries[start:end]
+            start, size = end, 0
+
+
 async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_Entry]) -> Table:
     healths, interfaces, tags = Counter[str](), Counter[str](), Counter[str]()
     order, slicer = _ORDERS[query.sort], TimeSlicer(call.node.user)
-    found: list[tuple[tuple[Any, ...], Row]] = []
-    for entry in entries:
-        row = entry.row
-        healths[row.health] += 1
-        count_some(interfaces, row.interfaces)
-        count_some(tags, entry.tags)
-        if (
-            finds(query.search, [entry.text])
-            and finds(query.text, [entry.text], _terms(row))
-            and query.health in (None, row.health)
-            and (not query.tag or query.tag in entry.tags)
-            and (not query.interface or query.interface in row.interfaces)
-        ):
-            # Insert the rows one by one, because a single sort could not yield to the event loop. The sort keys are
-            # unique, so rows are never compared.
-            insort(found, (order(entry), row))
+    filtered = query.search or query.text or query.health or query.tag or query.interface
+    first: list[tuple[tuple[Any, ...], Row]] = []
+    matching, end = 0, start + query.limit
+    for part in _slices(entries):
+        healths.update(map(attrgetter("row.health"), part))
+        count_some(interfaces, chain.from_iterable(map(attrgetter("row.interfaces"), part)))
+        count_some(tags, chain.from_iterable(map(attrgetter("tags"), part)))
+        found = [entry for entry in part if _passes(query, entry)] if filtered else part
+        matching += len(found)
+        # Only the rows up to the end of the page are kept sorted. The sort keys are unique.
+        first += [(order(entry), entry.row) for entry in found]
+        first.sort(key=itemgetter(0), reverse=query.reverse)
+        del first[end:]
         await slicer.step()
-    if query.reverse:
-        found.reverse()
-    end = start + query.limit
-    rows = [row for _, row in found[start:end]]
+    rows = [row for _, row in first[start:]]
     services = (name for row in rows for name in row.services or (row.name,))
     return Table(
         rows=rows,
         display_names=await display_names(call, services),
-        matching=len(found),
+        matching=matching,
         healths={health: healths[health] for health in _HEALTHS if healths[health]},
         interfaces=_most(interfaces, VALUES_SHOWN),
         tags=_most(tags, VALUES_SHOWN),
         partial=not call.caller.catalog.shows(EVERY),
-        next=str(end) if end < len(found) else UNSET,
+        next=str(end) if end < matching else UNSET,
     )

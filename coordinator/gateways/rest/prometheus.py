@@ -9,6 +9,9 @@ from msgspec import Meta, Struct
 
 from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.reading import listing
+from coordinator.catalog.reading.cache import RevisionCache
+from coordinator.catalog.reading.groups import Group
+from coordinator.gateways.rest.services import CACHE_SIZE_BYTES_MAX, ENTRY_SIZE_BYTES
 from coordinator.gateways.rest.subscribers import using
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
@@ -43,31 +46,60 @@ class TargetsQuery(Struct, kw_only=True):
     ] = ""
 
 
-async def list_targets(call: HttpCall, query: TargetsQuery) -> web.StreamResponse:
-    """Returns instances as targets for Prometheus's `http_sd_configs`.
+class Targets:
+    """The endpoint for Prometheus."""
 
-    docs/operate/monitoring.md lists the targets' labels. The node answers from its own state, even if it can't reach a
-    majority of the cluster.
-    """
-    catalog = call.caller.catalog
-    # Give an anonymous caller an error instead of an empty list. An empty list would make Prometheus drop its targets,
-    # whereas it keeps them after an error.
-    call.node.require_user()
-    await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
-    if service := portable_service(query.service):
-        catalog.require(service)
-    with using(call, service):
-        names = [service] if service else catalog.services()
-    matches = listing.InstanceFilter(query.healthy, query.tag, query.zone)
-    groups, slicer = [], TimeSlicer(call.node.user)
-    for instances in [catalog.service(name) for name in names]:
-        listed = matches.among(instances)
-        for instance in instances:
-            port = instance.ports.get(query.port) if query.port else instance.port
-            if port and listed(instance):
-                groups.append(_group(instance.address, port, _labels(instance)))
-            await slicer.step()
-    return web.Response(body=b"[%b]" % b",".join(groups), content_type="application/json")
+    def __init__(self) -> None:
+        self._encoded = RevisionCache[bytes](CACHE_SIZE_BYTES_MAX)
+        """The targets of each service. They are the same for all users who may see it."""
+        self.endpoints = (
+            Endpoint(
+                "GET", "/prometheus/targets", self.list_targets, media_types=("application/json",)
+            ),
+        )
+
+    async def list_targets(self, call: HttpCall, query: TargetsQuery) -> web.StreamResponse:
+        """Returns instances as targets for Prometheus's `http_sd_configs`.
+
+        docs/operate/monitoring.md lists the targets' labels. The node answers from its own state, even if it can't
+        reach a majority of the cluster.
+        """
+        catalog = call.caller.catalog
+        # Give an anonymous caller an error instead of an empty list. An empty list would make Prometheus drop its
+        # targets, whereas it keeps them after an error.
+        call.node.require_user()
+        await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
+        if service := portable_service(query.service):
+            catalog.require(service)
+        with using(call, service):
+            groups = (
+                {service: catalog.service(service)} if service else {**catalog.grouped("service")}
+            )
+        asked = query.healthy, query.tag, query.zone, query.port
+        parts, slicer = [], TimeSlicer(call.node.user)
+        for name, group in groups.items():
+            if (part := self._encoded.find((name, asked), group.identity)) is None:
+                part = await _targets(group, query, slicer)
+                self._encoded.keep(
+                    (name, asked), group.identity, part, ENTRY_SIZE_BYTES + len(repr(asked))
+                )
+            parts.append(part)
+            if slicer.due:
+                await slicer.pause()
+        return web.Response(
+            body=b"[%b]" % b",".join(filter(None, parts)), content_type="application/json"
+        )
+
+
+async def _targets(instances: Group, query: TargetsQuery, slicer: TimeSlicer) -> bytes:
+    listed = listing.InstanceFilter(query.healthy, query.tag, query.zone).among(instances)
+    targets = []
+    for instance in instances:
+        port = instance.ports.get(query.port) if query.port else instance.port
+        if port and listed(instance):
+            targets.append(_group(instance.address, port, _labels(instance)))
+        await slicer.step()
+    return b",".join(targets)
 
 
 def _labels(instance: Instance) -> dict[str, str]:
@@ -93,8 +125,3 @@ def _group(address: str, port: int, labels: dict[str, str]) -> bytes:
         for name, value in labels.items()
     }
     return msgspec.json.encode({"targets": [join_port(address, port)], "labels": named})
-
-
-ENDPOINTS = (
-    Endpoint("GET", "/prometheus/targets", list_targets, media_types=("application/json",)),
-)

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
-from typing import Annotated
+from typing import Annotated, cast
 
 import msgspec
 from aiohttp import web
@@ -15,10 +15,12 @@ from coordinator.catalog.encoding import (
     check_service_field,
     checks_prefix,
     definition_key,
+    definitions_prefix,
     state_key,
 )
 from coordinator.catalog.reading import listing, past
 from coordinator.catalog.reading.audience import BALANCERS, Audience
+from coordinator.catalog.reading.cache import RevisionCache
 from coordinator.catalog.reading.overall_health import ServiceHealth
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines, states
@@ -48,9 +50,10 @@ from coordinator.http_framework.long_polls import wait_for_news
 from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local, Search, Wait, finds
 from coordinator.http_framework.values import Id, ReadRevision, signature
+from coordinator.node.reads.withholding import may_see_secrets
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
-from coordinator.state.model import KeyValue, signed_id
-from coordinator.state.view import with_prefix
+from coordinator.state.model import Access, KeyValue, signed_id
+from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.addresses import join_port
 from coordinator_common.services import decisions
@@ -59,6 +62,10 @@ from coordinator_common.services.reregistration import is_final
 VALUES_COUNTED_MAX = 10_000
 """The maximum number of distinct values, such as a service's zones or tags, that `count_some` counts."""
 VALUES_SHOWN = 200
+CACHE_SIZE_BYTES_MAX = 16 * 1024 * 1024
+"""The limit for the cached pages of instances, and also that for the cached targets of Prometheus."""
+ENTRY_SIZE_BYTES = 1024
+"""The approximate memory of a cache's entry, without its value and the request's parameters."""
 
 AttentionFirst = Annotated[
     bool,
@@ -346,59 +353,104 @@ class Service(Struct, kw_only=True):
     next: HasNext | UnsetType = UNSET
 
 
-async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
-    """Returns the instances of a service.
+class ServiceReader:
+    """The endpoints that list the services, and the instances of a service."""
 
-    The parameter `search` finds instances by id, by address, or by an exact `address:port`. The parameter `text` also
-    finds them by the fields `port`, `state`, `note`, `state_author`, `tags`, `metadata`, `zone`, `version` and
-    `weight`.
+    def __init__(self) -> None:
+        self._pages = RevisionCache[bytes](CACHE_SIZE_BYTES_MAX)
+        self.endpoints = (
+            Endpoint("GET", "/services", list_services),
+            Endpoint(
+                "GET",
+                "/services/{service}",
+                self.read_service,
+                headers=("If-None-Match",),
+                statuses=(200, 304),
+            ),
+        )
 
-    The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
-    If-None-Match, the request waits until the service changes.
-    """
-    query.service = check_service_field(query.service)
-    conditions = Conditions.of(call.request)
-    catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
-    await catch_up(call, local=query.local)
-    catalog.require(query.service)
-    with using(call, query.service):
-        if query.wait and _is_known(call, query.service, conditions):
-            await _wait(call, query, conditions)
-            await catch_up(call, local=True)
-            catalog.require(query.service)
-    headers = {"ETag": f'"{_revisions(call, query.service)[1]}"'}
-    if _is_known(call, query.service, conditions):
-        return web.Response(status=304, headers=headers)
-    audience = audience_of(call, query.proxies) if query.healthy or query.proxies else BALANCERS
-    matches = listing.InstanceFilter(
-        query.healthy,
-        query.tag,
-        query.zone,
-        query.state,
-        partial(_is_wanted, call, query),
-        audience,
+    async def read_service(
+        self, call: HttpCall, query: ServiceQuery
+    ) -> Reply[Service] | web.Response:
+        """Returns the instances of a service.
+
+        The parameter `search` finds instances by id, by address, or by an exact `address:port`. The parameter `text`
+        also finds them by the fields `port`, `state`, `note`, `state_author`, `tags`, `metadata`, `zone`, `version` and
+        `weight`.
+
+        The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag
+        in If-None-Match, the request waits until the service changes.
+        """
+        query.service = check_service_field(query.service)
+        conditions = Conditions.of(call.request)
+        catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
+        await catch_up(call, local=query.local)
+        catalog.require(query.service)
+        with using(call, query.service):
+            if query.wait and _is_known(call, query.service, conditions):
+                await _wait(call, query, conditions)
+                await catch_up(call, local=True)
+                catalog.require(query.service)
+        headers = {"ETag": f'"{_revisions(call, query.service)[1]}"'}
+        if _is_known(call, query.service, conditions):
+            return web.Response(status=304, headers=headers)
+        audience = audience_of(call, query.proxies) if query.healthy or query.proxies else BALANCERS
+        wanted = partial(_is_wanted, call, query)
+        matches = listing.InstanceFilter(
+            query.healthy, query.tag, query.zone, query.state, wanted, audience
+        )
+        everyone, revision = matches.source(catalog, query.service), catalog.seen
+        key = (
+            call.request.raw_path,
+            bool(everyone and everyone[0].proxy),
+            _viewer(call, query.service),
+        )
+        version = catalog.revision_of(query.service), catalog.decided_at
+        if (page := self._pages.find(key, version)) is None:
+            accounts_revision = call.node.state.accounts.revision
+            page = await _encode_page(call, query, matches, after)
+            # An overview also depends on sessions. If rights have changed meanwhile, the page may not fit its key.
+            if not query.overview and accounts_revision == call.node.state.accounts.revision:
+                self._pages.keep(key, version, page, ENTRY_SIZE_BYTES + len(repr(key)))
+        end = page.rindex(b"]") + 1
+        service = Service(
+            revision=revision,
+            instances=cast(list[Instance], msgspec.Raw(memoryview(page)[:end])),
+            removed=await _removals(call, query.service, query.removed),
+            overview=await _count(call, everyone, matches.among(everyone))
+            if query.overview
+            else UNSET,
+            next=_next(page[end:].decode()),
+        )
+        return Reply(service, headers=headers)
+
+
+def _viewer(call: HttpCall, service: str) -> object:
+    """Returns a value that is equal for callers to whom `describe` shows the same of a service that they may see."""
+    definitions, node = with_prefix(definitions_prefix(service)), call.node
+    secrets = may_see_secrets(node.state.accounts, node.user, *bounds(definitions))
+    return call.caller.catalog.shows(EVERY), secrets or node.rights.within(
+        Access.WRITE, definitions
     )
-    everyone = matches.source(catalog, query.service)
+
+
+async def _encode_page(
+    call: HttpCall, query: ServiceQuery, matches: listing.InstanceFilter, after: tuple[int, str]
+) -> bytes:
+    """Returns a page of instances as a JSON array, followed by the token of the next page."""
     may_use = cache(call.node.may_use_session) if query.overview else None
     page = await listing.list_instances(
-        catalog,
+        call.caller.catalog,
         call.node,
         query.service,
         matches,
         after,
         query.limit,
-        convert=partial(describe, call, may_use=may_use),
-        size_of=lambda instance: len(msgspec.json.encode(instance)),
+        convert=lambda found: msgspec.json.encode(describe(call, found, may_use)),
+        size_of=len,
         attention_first=query.attention_first,
     )
-    service = Service(
-        revision=page.revision,
-        instances=page.items,
-        removed=await _removals(call, query.service, query.removed),
-        overview=await _count(call, everyone, matches.among(everyone)) if query.overview else UNSET,
-        next=_next(page.next),
-    )
-    return Reply(service, headers=headers)
+    return b"[%b]%b" % (b",".join(page.items), page.next.encode())
 
 
 def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -> bool:
@@ -591,15 +643,3 @@ async def _removals(call: HttpCall, service: str, limit: int) -> list[Removal]:
             )
         )
     return found
-
-
-ENDPOINTS = (
-    Endpoint("GET", "/services", list_services),
-    Endpoint(
-        "GET",
-        "/services/{service}",
-        read_service,
-        headers=("If-None-Match",),
-        statuses=(200, 304),
-    ),
-)

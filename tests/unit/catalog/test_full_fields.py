@@ -73,7 +73,7 @@ def test_server_and_library_give_back_what_was_registered():
     (found,) = index.service("order-service")
     assert (found.name, found.full_id, found.interface) == (WIDE.service, WIDE.id, "eureka")
     assert json.loads(found.own) == WIDE.own
-    assert index.nodes() == ["host1"] and index.on_node("host1") == (found,)
+    assert [*index.grouped("node")] == ["host1"] and index.on_node("host1") == (found,)
     assert found.is_called("ORDER_SERVICE", "eureka") and found.is_called("order.service", "consul")
     assert not found.is_called("order-service", "eureka")
     (seen,) = in_the_library("ORDER_SERVICE", stored(WIDE))
@@ -81,7 +81,7 @@ def test_server_and_library_give_back_what_was_registered():
     for each in (found, seen):
         assert (list(each.tags), each.metadata) == (WIDE.tags, WIDE.metadata)
     index.delete(stored(WIDE)[0][0], 2)
-    assert index.nodes() == []
+    assert not index.grouped("node")
 
 
 def test_the_library_writes_what_the_server_reads():

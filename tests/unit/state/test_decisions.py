@@ -6,7 +6,7 @@ from codecs import BOM_UTF8 as BOM
 import pytest
 
 from coordinator.catalog.instances import PASSING, parse_instance, parse_state
-from coordinator.catalog.writing.machines import drained_address, place_of
+from coordinator.catalog.writing.machines import drained_address
 from coordinator.state import commands as c
 from coordinator.state.decisions import machine_key, machine_keys
 from coordinator.state.machine import StateMachine
@@ -215,8 +215,8 @@ def test_the_state_machine_and_the_catalog_agree_on_an_instances_machine(fields)
     value = json.dumps(fields | {"port": 80}).encode()
     instance = parse_instance("pay", "a", KeyValue(DEFINITION, value, 1, 1, 1, 0), PASSING)
     *_, key = machine_keys(value)
-    assert drained_address(key) == place_of(instance)[0]
-    assert key == machine_key(place_of(instance)[0])
+    assert drained_address(key) == instance.machine
+    assert key == machine_key(instance.machine)
 
 
 def test_the_frozen_constants_equal_those_of_the_readers():

@@ -20,7 +20,7 @@ from coordinator.gateways.consul.blocking import Answer
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import replies
-from coordinator.gateways.consul.services.directory import Listing, records_of
+from coordinator.gateways.consul.services.directory import Listing, on_one_node
 from coordinator.gateways.consul.services.queries import (
     array,
     filter_of,
@@ -79,7 +79,7 @@ class Agent:
         # Users with separate rights may have registered the same id for different services. A reply only shows the
         # first instance with each id, so put the instances that the caller may change first.
         found.sort(key=lambda instance: (not may_change(rights, instance), *instance.claim))
-        return Listing(found, records_of(catalog, found), 0, ())
+        return on_one_node(catalog, found)
 
     async def services(self, call: Call) -> web.Response:
         matches = filter_of(call, replies.Service)

@@ -1,17 +1,22 @@
 """Consul's endpoints `catalog/…`, which list, register and deregister nodes and services."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import batched, chain
+from operator import attrgetter
 
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from coordinator.catalog.instances import Instance
+from coordinator.catalog.reading.listing import SLICE_INSTANCES
 from coordinator.catalog.reading.subscriptions import EVERY
+from coordinator.gateways.consul.blocking import Pieces
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import declared_checks, replies
-from coordinator.gateways.consul.services.directory import Directory, Listing
+from coordinator.gateways.consul.services.directory import Directory, Host, Listing
 from coordinator.gateways.consul.services.edits import Editor, NodeEdit
 from coordinator.gateways.consul.services.elsewhere import id_of, refuse_any
 from coordinator.gateways.consul.services.queries import (
@@ -32,6 +37,9 @@ from coordinator.plugins.interface import User
 from coordinator_common.services.service_rules import CHECKS_MAX, id_fault
 
 CHECKS_PER_REQUEST_MAX = 4 * CHECKS_MAX
+_KIND = attrgetter("name", "interface", "tags")
+
+Tags = dict[str, dict[str, None]]
 
 
 class Catalog:
@@ -54,33 +62,38 @@ class Catalog:
         )
 
     async def services(self, call: Call) -> web.Response:
-        datacenter, selective = call.settings.consul_datacenter, call.has("filter")
+        datacenter = call.settings.consul_datacenter
+        selective = call.has("filter") or call.has("node-meta")
 
         def find(directory: Directory) -> Listing:
-            listing = directory.everything(external=True)
+            listing = (
+                directory.listing([*chain(*directory.services())])
+                if selective
+                else directory.listing(nodes=set())
+            )
             if not call.catalog.shows(EVERY):
                 return listing
             # As the index, use the revision at which any registration or service setting last changed. Every Spring
             # program blocks on this endpoint, and should not be woken by check results.
             return listing._replace(revision=call.catalog.defined_at)
 
-        def render(listing: Listing) -> object:
+        def selected(listing: Listing) -> Iterator[Tags]:
             matches, on_node = filter_of(call, replies.ServiceNode), node_meta_of(call)
 
-            def pairs() -> Iterator[tuple[str, object] | None]:
-                tags: dict[str, dict[str, None]] = {}
-                for instance in listing.services():
-                    record = listing.record(instance)
-                    if on_node({} if record is None else record.metadata) and (
-                        not selective
-                        or matches(replies.service_node_of(instance, record, datacenter))
-                    ):
-                        name = replies.name_of(instance, own_of(instance))
-                        tags.setdefault(name, {}).update(dict.fromkeys(instance.tags))
-                    yield None
-                yield from ((name, list(tags[name])) for name in sorted(tags))
+            def wanted(instance: Instance) -> bool:
+                record = listing.record(instance)
+                return on_node({} if record is None else record.metadata) and (
+                    not call.has("filter")
+                    or matches(replies.service_node_of(instance, record, datacenter))
+                )
 
-            return mapping(pairs())
+            return (_tags_of([each]) if wanted(each) else {} for each in listing.instances)
+
+        def render(listing: Listing) -> object:
+            if selective:
+                return Pieces(_merged(selected(listing)), (b"{", b"}"))
+            groups = Directory(call.catalog, self._system).services()
+            return Pieces(_merged(group.derived(_tags_of) for group in groups), (b"{", b"}"))
 
         return await query(call, self._system, find, render)
 
@@ -101,10 +114,19 @@ class Catalog:
     async def nodes(self, call: Call) -> web.Response:
         def render(listing: Listing) -> object:
             matches, on_node = filter_of(call, replies.Node), node_meta_of(call)
-            found = _nodes(call, listing)
-            return array(found, lambda node: on_node(node.meta) and matches(node))
+            if call.has("filter") or call.has("node-meta"):
+                return array(
+                    _nodes(call, listing), lambda node: on_node(node.meta) and matches(node)
+                )
+            return Pieces(map(encoded, listing.nodes()))
 
-        return await query(call, self._system, Directory.everything, render)
+        def encoded(host: Host | None) -> bytes:
+            if host is None:
+                return b""
+            host.encoded = host.encoded or msgspec.json.encode(_node_of(call, host))
+            return host.encoded
+
+        return await query(call, self._system, Directory.listing, render)
 
     async def node(self, call: Call) -> web.Response:
         name = named(call, "node name")
@@ -232,10 +254,33 @@ def _check_node(call: Call, node: str, datacenter: str) -> None:
         raise ConsulError(400, f"Invalid node name: {fault}")
 
 
-def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node | None]:
+def _tags_of(instances: Sequence[Instance]) -> Tags:
+    """Maps each name under which these instances are listed to their tags, in order of first use."""
+    found: Tags = {}
+    kinds = dict(zip(map(_KIND, instances), instances, strict=True))
+    for instance in kinds.values():
+        found.setdefault(replies.name_of(instance), {}).update(dict.fromkeys(instance.tags))
+    return found
+
+
+def _merged(parts: Iterable[Tags]) -> Iterator[bytes]:
+    """Yields the encoded fields of `catalog/services`, and empty strings where the caller may pause."""
+    tags: Tags = {}
+    for part in parts:
+        for name, found in part.items():
+            tags.setdefault(name, {}).update(found)
+        yield b""
+    for names in batched(sorted(tags), SLICE_INSTANCES, strict=False):
+        yield msgspec.json.encode({name: [*tags[name]] for name in names})[1:-1]
+
+
+def _node_of(call: Call, host: Host) -> replies.Node:
     datacenter = call.settings.consul_datacenter
-    for node in listing.nodes():
-        yield node and replies.node_of(node[0], own_of(node[0]), node[1], datacenter)
+    return replies.node_of(host.instance, own_of(host.instance), host.record, datacenter)
+
+
+def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node | None]:
+    return (host and _node_of(call, host) for host in listing.nodes())
 
 
 def _services(call: Call, node: replies.Node, listing: Listing) -> Iterator[replies.Service]:

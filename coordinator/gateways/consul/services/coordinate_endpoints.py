@@ -51,8 +51,10 @@ class CoordinateEndpoints:
 
     async def nodes(self, call: Call) -> web.Response:
         def look() -> Answer:
-            listing, stored = self._directory(call).everything(), Coordinates(self._system)
-            found = array((node and stored.of(node[0].node) for node in listing.nodes()), bool)
+            listing, stored = self._directory(call).listing(), Coordinates(self._system)
+            found = array(
+                (node and stored.of(node.instance.node) for node in listing.nodes()), bool
+            )
             return self._answer(found, listing, with_prefix(COORDINATES), 200)
 
         return await call.query(look, catalog=True)

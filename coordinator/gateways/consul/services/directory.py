@@ -1,7 +1,10 @@
 """Finds the instances that a query asks for, the query's Consul index, and the keys to watch for changes."""
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass
+from itertools import chain
+from operator import attrgetter
 from typing import NamedTuple
 
 from coordinator.access.user_catalog import UserCatalog, keys_of
@@ -15,6 +18,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.catalog.ownership import author_of
 from coordinator.catalog.reading.audience import BALANCERS, CALLERS, Audience, split_tag
+from coordinator.catalog.reading.groups import Group, values_of
 from coordinator.catalog.reading.listing import slices
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.consensus.interface import Peer
@@ -25,6 +29,25 @@ from coordinator.naming import split_address
 from coordinator.node.interface import Node
 from coordinator.plugins.interface import User
 from coordinator.state.commands import Selector
+
+Records = dict[tuple[str, str], Instance]
+
+
+@dataclass(slots=True)
+class Host:
+    """A Consul node, as far as it follows from some of its instances. Queries share it until one of these changes."""
+
+    instance: Instance
+    """The instance that gives the node its name and address if it has no record."""
+    records: Records
+    """The node's part of `Listing.records`."""
+    encoded: bytes = b""
+    """The node's item in `catalog/nodes`, once it was needed."""
+
+    @property
+    def record(self) -> Instance | None:
+        """The node's record, if it applies to all these instances."""
+        return self.records.get((self.instance.node, EVERY))
 
 
 class Listing(NamedTuple):
@@ -44,13 +67,17 @@ class Listing(NamedTuple):
     """The revision that the reply reports as its Consul index."""
     keys: tuple[Selector, ...]
     steps: Iterable[None] = ()
-    """Deferred work that fills `records` and sorts `instances`. Exhaust this iterable before reading either."""
-    distance: Callable[[str], float] = lambda node: 0.0
+    """Deferred work that fills `records` and `hosts`, and sorts `instances`. Exhaust it before reading them."""
+    hosts: Sequence[Host] = ()
+    """The listed nodes by name. A listing of one service has none."""
+    names: tuple[str, ...] = ()
+    """For a query about the whole catalog, all services that the user sees, even without listed instances."""
+    distance: Callable[[str], float] | None = None
     """The key function by which nodes are sorted. Nodes at the same distance are sorted by name."""
 
     def shown_to(self, node: Node) -> Listing:
         """Returns a listing with the secrets of checks that the user of `node` may see."""
-        records: dict[tuple[str, str], Instance] = {}
+        records: Records = {}
 
         def steps() -> Iterator[None]:
             yield from self.steps
@@ -72,7 +99,7 @@ class Listing(NamedTuple):
 
         def steps() -> Iterator[None]:
             yield from self.steps
-            for instance in instances:
+            for instance in chain(instances, (host.instance for host in self.hosts)):
                 distance(instance.node)
                 yield None
             instances.sort(key=lambda instance: distance(instance.node))
@@ -81,7 +108,7 @@ class Listing(NamedTuple):
 
     def view(self) -> int:
         """Returns a hash of the names of the listed services, for `Answer.view`."""
-        return hash(frozenset({instance.service for instance in self.instances}))
+        return hash(self.names or frozenset({instance.service for instance in self.instances}))
 
     def record(self, instance: Instance) -> Instance | None:
         """Returns the catalog entry that describes the machine on which `instance` runs.
@@ -91,19 +118,13 @@ class Listing(NamedTuple):
         pair = instance.node, instance.service
         return self.records.get(pair) if instance.interface == INTERFACE else None
 
-    def nodes(self) -> Iterator[tuple[Instance, Instance | None] | None]:
-        """Yields `(a representative instance, the machine's record)` for each machine.
-
-        In between, yields None to give the caller a chance to let other tasks run.
-        """
-        nodes: dict[str, list[Instance]] = {}
-        yield from _group(self.instances, nodes)
-        for name in sorted(sorted(nodes), key=self.distance):
-            best: list[Instance] = []
-            for part in slices(nodes.pop(name)):
-                best = [representative([*best, *part])]
-                yield None
-            yield best[0], self.records.get((name, EVERY))
+    def nodes(self) -> Iterator[Host | None]:
+        """Yields the nodes, the nearest first. Before that, yields None where the caller may pause."""
+        yield from self.steps
+        if (distance := self.distance) is None:
+            yield from self.hosts
+        else:
+            yield from sorted(self.hosts, key=lambda host: distance(host.instance.node))
 
     def services(self) -> Iterator[Instance]:
         """Yields the real service instances, and skips the special instances that describe machines."""
@@ -115,7 +136,7 @@ class Listing(NamedTuple):
             if node is None:
                 yield None
                 continue
-            instance, record = node
+            instance, record = node.instance, self.records.get((node.instance.node, EVERY))
             own = own_of(record or instance)
             yield from replies.node_checks(own.node if own else instance.node, record)
         for instance in self.services():
@@ -163,7 +184,7 @@ class Directory:
         if wanted := set(map(str.lower, tags)):
             instances = [i for i in instances if wanted.issubset(map(str.lower, i.tags))]
         records = records_of(self._system, instances)
-        index = self._index(visible.changed_at(service), instances, bool(records))
+        index = self._index(visible.changed_at(service), _consuls(instances), bool(records))
         if service == SERVERS:
             index = self._with_members(index)
         return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
@@ -178,53 +199,108 @@ class Directory:
         found = sorted(self._visible.on_node(name.lower()), key=lambda instance: instance.place)
         if caller and not (servers or found):
             found = [_made_up(NODES, name.lower(), caller, 0)]
-        return self._of_all_services([*servers, *found])
+        listing = on_one_node(self._system, [*servers, *found])
+        if self._visible.shows(EVERY):
+            index = self._index_of_all()
+        else:
+            nodes = _consuls(listing.instances)
+            index = self._index(self._visible.last_change(), nodes, bool(listing.records))
+        return listing._replace(revision=self._with_members(index), keys=(keys_of(EVERY),))
 
-    def everything(self, *, external: bool = False) -> Listing:
-        """Returns all instances, and the records of nodes.
+    def services(self) -> list[Group]:
+        """Returns the instances of each service, or its proxies if it has no instances."""
+        visible, groups = self._visible, self._visible.grouped("service")
+        names = (name for name in visible.services() if name != NODES)
+        found = (groups.get(name) or Group(visible.endpoints(name)) for name in names)
+        return [Group(self._servers()), *found]
 
-        With `external`, also returns the proxies of services that have no instances.
+    def everything(self) -> Listing:
+        """Returns all instances and nodes."""
+        return self.listing(
+            [*chain.from_iterable((self._servers(), *self._visible.grouped("service").values()))]
+        )
+
+    def troubled(self) -> Listing:
+        """Returns a part of `everything` that has all checks that are not passing."""
+        every = chain.from_iterable(self._system.grouped("trouble").values())
+        nodes = {name for each in every if each.service == NODES for name in (each.node, each.id)}
+        groups = self._visible.grouped("trouble")
+        found = sorted(
+            chain.from_iterable(groups.values()), key=attrgetter("service", "create_revision", "id")
+        )
+        return self.listing(found, nodes | groups.keys())
+
+    def listing(self, instances: Sequence[Instance] = (), nodes: Set[str] | None = None) -> Listing:
+        """Returns some instances and nodes under the index of the whole catalog. By default, it has all nodes.
+
+        With neither argument, the listing gets no `records`, which would take longer than its nodes.
         """
-        instances = self._servers()
-        for name in self._visible.services():
-            found = self._visible.service(name)
-            instances += self._visible.endpoints(name) if external and not found else found
-        if not self._visible.shows(EVERY):
-            # If the user sees only some services, the index depends on the records of their nodes. So look up the
-            # records now, instead of deferring that to `Listing.steps`.
-            return self._of_all_services(instances)
-        records: dict[tuple[str, str], Instance] = {}
-        steps = self._find_later(self._system.service(NODES), instances, records)
-        index = self._with_members(self._index_of_all())
-        return Listing(instances, records, index, (keys_of(EVERY),), steps)
+        visible, stored = self._visible, self._system.service(NODES)
+        groups, hosts, records = self._on_nodes(nodes), list[Host](), Records()
 
-    def _find_later(
-        self,
-        stored: Sequence[Instance],
-        instances: Sequence[Instance],
-        records: dict[tuple[str, str], Instance],
-    ) -> Iterator[None]:
-        """Fills `records` in steps. `stored` has all node records, read at the same revision as `instances`."""
-        by_id: dict[str, Instance] = {}
-        for part in slices(stored):
-            by_id.update((record.id, record) for record in part)
-            yield None
+        def steps() -> Iterator[None]:
+            yield from self._find_hosts(groups, stored, hosts)
+            for host in hosts if instances or nodes else ():
+                records.update(host.records)
+                yield None
 
-        def record_of(node: str, services: Iterable[str]) -> Instance | None:
-            record = by_id.get(portable_id(node))
-            return record if record and self._system.counts_for(record, services) else None
-
-        if stored:
-            yield from _find_records(record_of, instances, records)
-
-    def _of_all_services(self, instances: list[Instance]) -> Listing:
-        visible, records = self._visible, records_of(self._system, instances)
         if visible.shows(EVERY):
             index = self._index_of_all()
         else:
-            # The index must not rise with every change of services that the user may not see.
-            index = self._index(visible.last_change(), instances, bool(records))
-        return Listing(instances, records, self._with_members(index), (keys_of(EVERY),))
+            # The index must not rise with every change of services that the user may not see. It depends on the records
+            # of all the user's nodes, so these can't wait for `Listing.steps`.
+            every, own = list[Host](), groups if nodes is None else self._on_nodes(None)
+            deque(self._find_hosts(own, stored, every) if stored else (), 0)
+            known = (name for name, group in own.items() if INTERFACE in group.derived(_interfaces))
+            index = self._index(visible.last_change(), known, any(host.records for host in every))
+        names = visible.services() + (SERVERS,) * visible.shows(SERVERS)
+        index, keys = self._with_members(index), (keys_of(EVERY),)
+        return Listing(instances, records, index, keys, steps(), hosts, names)
+
+    def _on_nodes(self, names: Set[str] | None) -> dict[str, Group]:
+        """Returns the user's instances on these nodes, or on all nodes, with the members of the cluster."""
+        if names is not None and not names:
+            return {}
+        groups, servers = self._visible.grouped("node"), self._servers()
+        found = (
+            {**groups}
+            if names is None
+            else {name: groups[name] for name in names if name in groups}
+        )
+        for name in {each.node for each in servers if names is None or each.node in names}:
+            there = tuple(each for each in servers if each.node == name)
+            found[name] = (groups.get(name) or Group()).derived(_joined, there)
+        return found
+
+    def _find_hosts(
+        self, groups: dict[str, Group], stored: Group, hosts: list[Host]
+    ) -> Iterator[None]:
+        """Appends a node for each group to `hosts`, by name. `stored` has all records, from the same revision."""
+        by_id = stored.derived(_by_id)
+        for name in sorted(groups):
+            group = groups[name]
+            record = by_id.get(portable_id(name)) if by_id else None
+            rights = record and self._rights_version()
+            if not (known := group.derived(_room_for_host, record, rights)):
+                known[:] = [(yield from self._host_of(group, record))]
+            hosts += known
+            yield None
+
+    def _rights_version(self) -> object:
+        """Identifies the rights of the authors of records, which follow from the accounts and from history."""
+        state = self._node.state
+        return state.accounts.revision, state.compacted_revision, state.restored_revision
+
+    def _host_of(self, group: Group, record: Instance | None) -> Generator[None, None, Host]:
+        def record_of(_: str, services: Iterable[str]) -> Instance | None:
+            return record if record and self._system.counts_for(record, services) else None
+
+        best, records = list[Instance](), Records()
+        for part in slices(group):
+            best = [representative([*best, *part])]
+            yield None
+        yield from _find_records(record_of, group, records) if record else ()
+        return Host(best[0], records)
 
     def _index_of_all(self) -> int:
         """Returns the index of a list for a user who sees all services.
@@ -244,7 +320,7 @@ class Directory:
         """Raises an index to a revision, but not beyond the catalog, whose next changes the client would miss."""
         return max(index, min(revision, self._system.seen))
 
-    def _index(self, changed: int, instances: Sequence[Instance], has_records: bool) -> int:
+    def _index(self, changed: int, nodes: Iterable[str], has_records: bool) -> int:
         """Returns the index of a list whose instances last changed at `changed`, counting the records of their nodes.
 
         While the list shows a record, a change of any record counts. Otherwise only the loss of a record of the listed
@@ -253,13 +329,13 @@ class Directory:
         """
         state, latest = self._node.state, self._system.changed_at(NODES)
         if latest > changed and not has_records:
-            keys = [definition_key(NODES, id) for id in _record_ids(instances)]
+            keys = [definition_key(NODES, id) for id in map(portable_id, set(nodes))]
             changes = (state.last_change_of(key) or state.deleted_at(Selector(key)) for key in keys)
             # The keys can be ahead of the catalog. The index must not include a change that the list doesn't show yet.
             latest = min(latest, max(changes, default=0))
         index = max(changed, latest)
         if has_records and state.accounts.rights_changes.latest > index:
-            found = (self._system.instance(NODES, id) for id in _record_ids(instances))
+            found = (self._system.instance(NODES, id) for id in map(portable_id, set(nodes)))
             for author in {author_of(state, record) for record in found if record}:
                 index = self._at_least(index, state.accounts.rights_changed_at(author))
         return index
@@ -269,9 +345,32 @@ class Directory:
         return [_server(member.peer) for member in members]
 
 
-def _record_ids(instances: Sequence[Instance]) -> Iterator[str]:
-    """Yields the id that the record of each of the instances' machines has or would have."""
-    return map(portable_id, {each.node for each in instances if each.interface == INTERFACE})
+def _consuls(instances: Sequence[Instance]) -> Iterator[str]:
+    """Yields the nodes of those instances to which a record may apply."""
+    return (each.node for each in instances if each.interface == INTERFACE)
+
+
+def _interfaces(group: Group) -> frozenset[str]:
+    return values_of(group, "interface")
+
+
+def _by_id(records: Group) -> dict[str, Instance]:
+    return dict(zip(map(attrgetter("id"), records), records, strict=True))
+
+
+def _joined(group: Group, servers: tuple[Instance, ...]) -> Group:
+    return Group((*servers, *group))
+
+
+def _room_for_host(group: Group, *inputs: object) -> list[Host]:
+    return []
+
+
+def on_one_node(system: UserCatalog, instances: Sequence[Instance]) -> Listing:
+    """Returns a listing without an index for instances that all run on the same node."""
+    records = records_of(system, instances)
+    hosts = [Host(representative(instances), records)] if instances else []
+    return Listing(instances, records, 0, (), hosts=hosts)
 
 
 def _group(instances: Sequence[Instance], nodes: dict[str, list[Instance]]) -> Iterator[None]:
@@ -282,11 +381,9 @@ def _group(instances: Sequence[Instance], nodes: dict[str, list[Instance]]) -> I
         yield None
 
 
-def records_of(
-    system: UserCatalog, instances: Sequence[Instance]
-) -> dict[tuple[str, str], Instance]:
+def records_of(system: UserCatalog, instances: Sequence[Instance]) -> Records:
     """Looks up the records of the machines on which `instances` run, in the format of `Listing.records`."""
-    records: dict[tuple[str, str], Instance] = {}
+    records: Records = {}
     for _ in _find_records(system.record, instances, records) if system.revision_of(NODES) else ():
         pass
     return records
@@ -295,7 +392,7 @@ def records_of(
 def _find_records(
     record_of: Callable[[str, Iterable[str]], Instance | None],
     instances: Sequence[Instance],
-    records: dict[tuple[str, str], Instance],
+    records: Records,
 ) -> Iterator[None]:
     """Adds the records of the instances' machines to `records`. Yields regularly, so that the caller can pause."""
     nodes: dict[str, list[Instance]] = {}

@@ -94,7 +94,8 @@ class Health:
 
     async def state(self, call: Call) -> web.Response:
         status = named(call, "check state").lower()
-        return await self._checks(call, Directory.everything, Listing.checks, status, EVERY)
+        find = Directory.everything if status in ("any", "passing") else Directory.troubled
+        return await self._checks(call, find, Listing.checks, status, EVERY)
 
     async def _checks(
         self,

@@ -109,14 +109,14 @@ async def query(
 
     def look() -> Answer:
         listing = find(Directory(call.catalog, system)).shown_to(call.node)
-        if near and listing.instances:
+        if near and (listing.instances or listing.names):
             coordinates, keys = Coordinates(system), with_prefix(COORDINATES)
             # The keys can be ahead of the catalog. The index must not include a change that the list doesn't show yet.
             moved = min(coordinates.changed_at(keys), system.catalog.seen)
             listing = listing.ordered(coordinates.distances(near))._replace(
                 revision=max(listing.revision, moved), keys=(*listing.keys, keys)
             )
-        items, document = len(listing.instances), render(listing)
+        items, document = len(listing.instances) + len(listing.names), render(listing)
         if listing.steps:
             assert isinstance(document, Pieces), "anything else has read the listing already"
             steps = (b"" for _ in listing.steps)

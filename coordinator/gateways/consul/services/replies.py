@@ -12,6 +12,7 @@ from coordinator.catalog.conventions import full_metadata
 from coordinator.catalog.health import HOST_CHECK, NOT_REPORTED, has_agent
 from coordinator.catalog.instances import NODES, Instance, InstanceState
 from coordinator.gateways.consul.services.records import (
+    INTERFACE,
     NODE_CHECK,
     NamedPort,
     Own,
@@ -140,9 +141,9 @@ def node_id(name: str) -> str:
     return str(uuid.uuid5(_NODE_IDS, name))
 
 
-def name_of(instance: Instance, own: Own | None) -> str:
+def name_of(instance: Instance) -> str:
     """Returns the name of an instance's service. Eureka's upper-case names are converted to lower case."""
-    return instance.spelled(str.lower) if own is None else instance.name
+    return instance.name if instance.interface == INTERFACE else instance.spelled(str.lower)
 
 
 def node_of(instance: Instance, own: Own | None, record: Instance | None, datacenter: str) -> Node:
@@ -170,7 +171,7 @@ def service_of(instance: Instance, own: Own | None, datacenter: str) -> Service:
     passing, warning = weights_of(instance, own)
     return Service(
         id=instance.full_id if own is None else own.id,
-        service=name_of(instance, own),
+        service=name_of(instance),
         tags=instance.tags,
         address=instance.address if own is None else own.address,
         tagged_addresses=_further_ports(instance) if own is None else own.tagged_addresses,
@@ -233,7 +234,7 @@ def checks_of(instance: Instance, own: Own | None) -> list[Check]:
             )
         found.append((known, result))
     node = instance.node if own is None else own.node
-    service = ("", "", ()) if of_node else (id, name_of(instance, own), instance.tags)
+    service = ("", "", ()) if of_node else (id, name_of(instance), instance.tags)
     revisions = instance.create_revision, instance.mod_revision
     checks = [check_of(node, check, result, service, revisions) for check, result in found]
     return sorted(checks, key=lambda check: check.check_id)

@@ -16,7 +16,12 @@ from coordinator.work.scheduler import TURN_S, Kind, current_scheduler
 
 
 @pytest.mark.parametrize(
-    ("path", "count"), [("health/state/any", 205), ("catalog/nodes", 103), ("catalog/services", 3)]
+    ("path", "count"),
+    [
+        ("health/state/any?", 205),
+        ("catalog/nodes?", 103),
+        ("catalog/services?filter=ServicePort!=9", 3),
+    ],
 )
 async def test_the_whole_catalog_is_listed_in_steps(consul, work_clock, monkeypatch, path, count):
     values = (json.dumps({"address": f"10.0.0.{n}", "port": 1}).encode() for n in range(100))
@@ -29,8 +34,6 @@ async def test_the_whole_catalog_is_listed_in_steps(consul, work_clock, monkeypa
         "NodeMeta": {"k": "v"},
     }
     assert (await consul.put("catalog/register", node | {"Check": {"Name": "disk"}})).status == 200
-    whole = await consul.get(f"{path}?node-meta=k:v")
-    assert len(whole.json) == 1
     monkeypatch.setattr(listing, "SLICE_INSTANCES", 2)
     monkeypatch.setattr(bodies, "PART_SIZE_BYTES", 10)
     monkeypatch.setattr(bodies, "WHOLE_SIZE_BYTES_MAX", 10)
@@ -43,6 +46,7 @@ async def test_the_whole_catalog_is_listed_in_steps(consul, work_clock, monkeypa
     with work_clock.turns() as turns:
         assert len((await consul.get(path)).json) == count
     assert max(turns) < 3 * TURN_S < sum(turns) / 5
+    assert len((await consul.get(f"{path}&node-meta=k:v")).json) == 1
 
 
 @pytest.mark.parametrize("others", [(20, 0), (0, 20)], ids=["of Consul", "native"])

@@ -5,7 +5,6 @@ import ipaddress
 import dns.flags
 import pytest
 
-from coordinator.gateways.dns import zone as module
 from coordinator.gateways.dns.responder import HostQuery
 from coordinator.gateways.dns.zone import InstanceGroups, port_of
 from tests.unit.gateways.dns.stage import (
@@ -264,7 +263,7 @@ def test_ttls_come_from_the_settings(stock: Stock) -> None:
 @pytest.mark.ci
 @pytest.mark.parametrize("count", [150, 500])
 def test_large_services(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
-    monkeypatch.setattr(module, "INSTANCES_MAX", 200)
+    monkeypatch.setattr("coordinator.gateways.dns.messages.INSTANCES_MAX", 200)
     stock = Stock()
     for n in range(count):
         stock.add("pay", str(n), f"10.1.{n >> 8}.{n & 255}")

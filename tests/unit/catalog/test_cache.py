@@ -1,6 +1,6 @@
 """Lists are cached for one revision, up to a total size."""
 
-from coordinator.gateways.dns.cache import RevisionCache
+from coordinator.catalog.reading.cache import RevisionCache
 
 
 def test_a_list_is_made_once_for_a_revision() -> None:
