@@ -150,7 +150,7 @@ class UserCatalog:
         if by == "service":
             return own
         shown, keys = frozenset(names), groups.keys()
-        if len(own) < len(groups):
+        if 4 * len(own) < len(groups):  # Don't visit all groups for a few services.
             keys &= set[str]().union(*(each.derived(values_of, by) for each in own.values()))
         return {key: group for key in sorted(keys) if (group := groups[key].among(shown))}
 
@@ -234,8 +234,8 @@ class UserCatalog:
 
     def last_change(self) -> int:
         """Returns the highest `changed_at` of the services that the user may see, including removed services."""
-        names = EVERY, *self.services(), *self.among(self._catalog.absent())
-        return max(map(self._catalog.changed_at, names))
+        gone = EVERY, *self.among(self._catalog.absent())
+        return max(*map(self._catalog.changed_at, gone), self._catalog.last_change(self.services()))
 
     @property
     def defined_at(self) -> int:

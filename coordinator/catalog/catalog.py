@@ -282,6 +282,10 @@ class Catalog:
         """
         return self._index.changed_at(name)
 
+    def last_change(self, names: Iterable[str]) -> int:
+        """Returns the revision of the last known change of some services, which must exist; 0 if there is none."""
+        return self._index.last_change(names)
+
     def absent(self) -> list[str]:
         """Returns the services that don't exist, but whose keys have changed lately, ascending."""
         return sorted(self._index.absent)

@@ -5,7 +5,7 @@ a service may list *proxies*, such as load balancers, which callers use in place
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import get_args
@@ -155,6 +155,10 @@ class Index:
         Unlike `revision_of`, the result never decreases, even when the service ceases to exist.
         """
         return self.revision_of(name) or max(self.absent.get(name, self._evicted), self.forgotten)
+
+    def last_change(self, names: Iterable[str]) -> int:
+        """See `Catalog.last_change`."""
+        return max((self._services[name].revision for name in names), default=0)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address, given as 4 or 16 bytes, in order of registration."""

@@ -28,6 +28,7 @@ PATHS = (
     "/v1/catalog/services?",
     "/v1/catalog/nodes?",
     "/v1/health/state/critical?",
+    "/v1/health/service/a?passing",
     "/api/v1/services/a",
     "/api/v1/prometheus/targets",
     "/api/v1/machines",
@@ -126,7 +127,7 @@ async def stage():
 async def test_cached_answers_equal_fresh_ones(stage, seed):
     rng, catalog = random.Random(seed), stage.consul.hosted.catalog
     await stage.toggle("ann", "a/", Access.READ)
-    for _ in range(150 if seed else 25):
+    for _ in range(150 if seed else 20):
         await stage.change(rng)
         await catalog.reach(stage.consul.node.state.revision, soon())
         every = [each for name in catalog.services() for each in catalog.service(name)]

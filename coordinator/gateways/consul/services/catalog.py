@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import batched, chain
+from itertools import batched, chain, groupby
 from operator import attrgetter
 
 import msgspec
@@ -39,7 +39,7 @@ from coordinator_common.services.service_rules import CHECKS_MAX, id_fault
 CHECKS_PER_REQUEST_MAX = 4 * CHECKS_MAX
 _KIND = attrgetter("name", "interface", "tags")
 
-Tags = dict[str, dict[str, None]]
+Tags = dict[str, list[str]]
 
 
 class Catalog:
@@ -80,14 +80,20 @@ class Catalog:
         def selected(listing: Listing) -> Iterator[Tags]:
             matches, on_node = filter_of(call, replies.ServiceNode), node_meta_of(call)
 
-            def wanted(instance: Instance) -> bool:
-                record = listing.record(instance)
-                return on_node({} if record is None else record.metadata) and (
-                    not call.has("filter")
-                    or matches(replies.service_node_of(instance, record, datacenter))
-                )
+            def parts() -> Iterator[Tags]:
+                for _, instances in groupby(listing.instances, attrgetter("service")):
+                    matching: list[Instance] = []
+                    for instance in instances:
+                        record = listing.record(instance)
+                        if on_node({} if record is None else record.metadata) and (
+                            not call.has("filter")
+                            or matches(replies.service_node_of(instance, record, datacenter))
+                        ):
+                            matching.append(instance)
+                        yield {}
+                    yield _tags_of(matching)
 
-            return (_tags_of([each]) if wanted(each) else {} for each in listing.instances)
+            return parts()
 
         def render(listing: Listing) -> object:
             if selective:
@@ -256,22 +262,22 @@ def _check_node(call: Call, node: str, datacenter: str) -> None:
 
 def _tags_of(instances: Sequence[Instance]) -> Tags:
     """Maps each name under which these instances are listed to their tags, in order of first use."""
-    found: Tags = {}
+    found: dict[str, dict[str, None]] = {}
     kinds = dict(zip(map(_KIND, instances), instances, strict=True))
     for instance in kinds.values():
         found.setdefault(replies.name_of(instance), {}).update(dict.fromkeys(instance.tags))
-    return found
+    return {name: [*tags] for name, tags in found.items()}
 
 
 def _merged(parts: Iterable[Tags]) -> Iterator[bytes]:
     """Yields the encoded fields of `catalog/services`, and empty strings where the caller may pause."""
     tags: Tags = {}
     for part in parts:
-        for name, found in part.items():
-            tags.setdefault(name, {}).update(found)
+        # Only the cluster's members may share their name with a service. They come first, and have no tags.
+        tags |= part
         yield b""
     for names in batched(sorted(tags), SLICE_INSTANCES, strict=False):
-        yield msgspec.json.encode({name: [*tags[name]] for name in names})[1:-1]
+        yield msgspec.json.encode({name: tags[name] for name in names})[1:-1]
 
 
 def _node_of(call: Call, host: Host) -> replies.Node:

@@ -209,10 +209,14 @@ class Directory:
 
     def services(self) -> list[Group]:
         """Returns the instances of each service, or its proxies if it has no instances."""
-        visible, groups = self._visible, self._visible.grouped("service")
-        names = (name for name in visible.services() if name != NODES)
-        found = (groups.get(name) or Group(visible.endpoints(name)) for name in names)
-        return [Group(self._servers()), *found]
+        visible, groups = self._visible, {**self._visible.grouped("service")}
+        groups |= {
+            name: Group(visible.endpoints(name))
+            for name in visible.services()
+            if name not in groups
+        }
+        groups.pop(NODES, None)
+        return [Group(self._servers()), *groups.values()]
 
     def everything(self) -> Listing:
         """Returns all instances and nodes."""
@@ -236,23 +240,29 @@ class Directory:
         With neither argument, the listing gets no `records`, which would take longer than its nodes.
         """
         visible, stored = self._visible, self._system.service(NODES)
-        groups, hosts, records = self._on_nodes(nodes), list[Host](), Records()
+        hosts, records = list[Host](), Records()
+        if visible.shows(EVERY):
+            index = self._index_of_all()
+            finding = self._find_hosts(self._on_nodes(nodes), stored, hosts)
+        else:
+            # The index must not rise with every change of services that the user may not see. It depends on the records
+            # of all the user's nodes, so these can't wait for `Listing.steps`.
+            groups = self._on_nodes(None if self._system.changed_at(NODES) else nodes)
+            finding = self._find_hosts(groups, stored, hosts)
+            deque(finding if stored else (), 0)
+            known = (
+                name for name, group in groups.items() if INTERFACE in group.derived(_interfaces)
+            )
+            index = self._index(visible.last_change(), known, any(host.records for host in hosts))
 
         def steps() -> Iterator[None]:
-            yield from self._find_hosts(groups, stored, hosts)
+            yield from finding
+            if nodes is not None:
+                hosts[:] = [host for host in hosts if host.instance.node in nodes]
             for host in hosts if instances or nodes else ():
                 records.update(host.records)
                 yield None
 
-        if visible.shows(EVERY):
-            index = self._index_of_all()
-        else:
-            # The index must not rise with every change of services that the user may not see. It depends on the records
-            # of all the user's nodes, so these can't wait for `Listing.steps`.
-            every, own = list[Host](), groups if nodes is None else self._on_nodes(None)
-            deque(self._find_hosts(own, stored, every) if stored else (), 0)
-            known = (name for name, group in own.items() if INTERFACE in group.derived(_interfaces))
-            index = self._index(visible.last_change(), known, any(host.records for host in every))
         names = visible.services() + (SERVERS,) * visible.shows(SERVERS)
         index, keys = self._with_members(index), (keys_of(EVERY),)
         return Listing(instances, records, index, keys, steps(), hosts, names)

@@ -2,12 +2,15 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
+import msgspec
 from aiohttp import web
 
-from coordinator.catalog.instances import portable_service
+from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.reading.audience import Audience
+from coordinator.catalog.reading.cache import RevisionCache
 from coordinator.catalog.reading.endpoints import last_resort
 from coordinator.catalog.reading.subscriptions import EVERY
+from coordinator.gateways.consul.blocking import Pieces
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.directory import Directory, Listing
@@ -22,12 +25,16 @@ from coordinator.gateways.consul.services.queries import (
 from coordinator.gateways.consul.services.records import own_of
 from coordinator.plugins.interface import User
 
+ENTRIES_SIZE_BYTES_MAX = 32 * 1024 * 1024
+
 
 class Health:
     """Serves the endpoints `health/…`."""
 
     def __init__(self, system: User) -> None:
         self._system = system
+        self._entries = RevisionCache[bytes](ENTRIES_SIZE_BYTES_MAX)
+        """The items of `health/service`, so that a change of one instance encodes no others again."""
         self.routes = (
             Route("GET", "health/service/*", self.service),
             Route("GET", "health/checks/*", self.checks),
@@ -42,22 +49,37 @@ class Health:
         def render(listing: Listing) -> object:
             matches, on_node = filter_of(call, replies.ServiceEntry), node_meta_of(call)
 
-            def wanted(entry: replies.ServiceEntry) -> bool:
-                return on_node(entry.node.meta) and matches(entry)
+            selective = call.has("filter") or call.has("node-meta")
 
-            def entries() -> Iterator[replies.ServiceEntry | None]:
+            def encoded(instance: Instance, record: Instance | None) -> bytes:
+                key, sources = (
+                    (instance.service, instance.id, instance.node, passing),
+                    (instance, record),
+                )
+                if (found := self._entries.find(key, sources)) is None:
+                    entry = replies.entry_of(instance, record, datacenter)
+                    passes = not passing or all(check.status == "passing" for check in entry.checks)
+                    whole = msgspec.json.encode(entry)
+                    # The cache also keeps the sources in memory.
+                    size_bytes = (
+                        2 * len(whole) + len(instance.own) + (len(record.own) if record else 0)
+                    )
+                    self._entries.keep(key, sources, found := whole if passes else b"", size_bytes)
+                return found
+
+            def entries() -> Iterator[bytes]:
                 matching = []
                 for instance in listing.instances:
-                    entry = replies.entry_of(instance, listing.record(instance), datacenter)
-                    if found := wanted(entry):
+                    record = listing.record(instance)
+                    entry = replies.entry_of(instance, record, datacenter) if selective else None
+                    if found := entry is None or (on_node(entry.node.meta) and matches(entry)):
                         matching.append(instance)
-                    passes = not passing or all(check.status == "passing" for check in entry.checks)
-                    yield entry if found and passes else None
+                    yield encoded(instance, record) if found else b""
                 for instance in last_resort(matching) if passing else ():
                     entry = replies.entry_of(instance, listing.record(instance), datacenter)
-                    yield replies.as_last_resort(entry)
+                    yield msgspec.json.encode(replies.as_last_resort(entry))
 
-            return array(entries(), lambda _: True)
+            return Pieces(entries())
 
         async def answer(audience: Audience) -> web.Response:
             def find(directory: Directory) -> Listing:
