@@ -391,9 +391,9 @@ MUTATIONS = [
     ),
     of_services(
         "a-state-counts-as-a-change",
-        "catalog/reading/index",
-        "key=_PLACE)] = new\n            service.listed = None",
-        "key=_PLACE)] = new",
+        "catalog/reading/groups",
+        "if key in self._changed:",
+        "if key in self._changed and key not in self._groups:",
         "index",
     ),
     of_services(

@@ -49,9 +49,9 @@ MUTATIONS = [
     ),
     Mutation(
         "a-reverse-lookup-follows-the-order-of-loading",
-        "coordinator/catalog/reading/index.py",
-        "tuple(sorted(found, key=_PLACE_AMONG_SERVICES))",
-        "tuple(found)",
+        "coordinator/catalog/reading/groups.py",
+        "insort(self.members.setdefault(after, []), new, key=_PLACE)",
+        "self.members.setdefault(after, []).append(new)",
         "tests/unit/gateways/consul/test_dns_zone.py",
     ),
 ]
