@@ -149,10 +149,11 @@ class UserCatalog:
         own = {name: services[name] for name in names if name in services}
         if by == "service":
             return own
-        shown, keys = frozenset(names), groups.keys()
+        shown = frozenset(names)
         if 4 * len(own) < len(groups):  # Don't visit all groups for a few services.
-            keys &= set[str]().union(*(each.derived(values_of, by) for each in own.values()))
-        return {key: group for key in sorted(keys) if (group := groups[key].among(shown))}
+            keys = set[str]().union(*(each.derived(values_of, by) for each in own.values()))
+            groups = {key: groups[key] for key in sorted(keys) if key}
+        return {key: part for key, group in groups.items() if (part := group.among(shown))}
 
     @property
     def decided_at(self) -> int:

@@ -36,7 +36,7 @@ class Group(tuple[Instance, ...]):
         known = self._derived.get(derive)
         if known is None or known[0] != inputs:
             known = self._derived[derive] = inputs, derive(self, *inputs)
-        return known[1]  # type: ignore[no-any-return]  # Each function has its own type of value.
+        return known[1]
 
     async def awaited[*Ts, T](
         self, derive: Callable[[Group, *Ts], Awaitable[T]], *inputs: *Ts
@@ -45,7 +45,7 @@ class Group(tuple[Instance, ...]):
         known = self._derived.get(derive)
         if known is None or known[0] != inputs:
             known = self._derived[derive] = inputs, await derive(self, *inputs)
-        return known[1]  # type: ignore[no-any-return]  # Each function has its own type of value.
+        return known[1]
 
     def among(self, services: frozenset[str]) -> Group:
         """Returns the instances that belong to these services."""
@@ -65,7 +65,7 @@ def _among(group: Group, services: frozenset[str]) -> Group:
 NOBODY = Group()
 
 
-class Groups[K: (bytes, str)]:
+class Groups[K: bytes | str]:
     """The instances, grouped by one of their attributes. An instance with an empty value is in no group."""
 
     def __init__(self, attribute: str) -> None:

@@ -302,7 +302,8 @@ class Index:
             self._checked[new.service, id] = None
         elif old is not None:
             self._checked.pop((old.service, id), None)
-        for groups in (*self._groups.values(), self._addresses):
+        self._addresses.replace(old, new)
+        for groups in self._groups.values():
             groups.replace(old, new)
 
     def _update_names(self, name: str, service: _Service) -> None:

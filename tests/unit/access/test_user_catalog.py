@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.access.user_catalog import UserCatalog
+from coordinator.catalog.reading.cache import RevisionCache
 from coordinator.state.accounts import Rights
 from coordinator.state.model import Access, Permission
 
@@ -19,8 +20,10 @@ BOUNDS = st.one_of(
 
 def catalog_of(names: list[str], ranges: list[tuple[bytes, bytes]]) -> UserCatalog:
     rights = Rights([Permission(low, high, Access.READ) for low, high in ranges])
-    whole = SimpleNamespace(services=lambda: tuple(sorted(names)))
-    return UserCatalog(SimpleNamespace(catalog=whole), SimpleNamespace(rights=rights))
+    whole = SimpleNamespace(services=lambda: tuple(sorted(names)), names_version=1)
+    return UserCatalog(
+        SimpleNamespace(catalog=whole, visible=RevisionCache(0)), SimpleNamespace(rights=rights)
+    )
 
 
 @pytest.mark.ci

@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
+from coordctl import services
 from coordctl.commands import root
 from coordinator.catalog.reading import listing
 from coordinator_client import connect
@@ -128,3 +129,28 @@ def test_a_decision_says_what_counts_afterwards(stage, client):
     assert "1 is absent" in run(stage, "services db").stderr
     assert run(stage, "maintenance db 1 --off").stdout == "db  1  removed\n"
     assert "is no longer drained" in run(stage, "machine drain 10.0.0.9 --off").stderr
+
+
+def test_the_list_says_how_many_names_it_leaves_out(stage, client):
+    for n in range(11):
+        fields = json.dumps({"address": "10.0.0.9", "port": 1, "node": f"n{n}"})
+        client.put(f"/services/a/instances/{n}", fields)
+    assert "n6 n7 and 3 more" in run(stage, "machine list").stdout
+    assert json.loads(run(stage, "-o json machine list").stdout)["machines"][0]["more_names"] == 3
+
+
+def test_services_are_counted_without_a_call_for_each(stage, client, monkeypatch):
+    monkeypatch.setattr(services, "ask", lambda *_: services.pb.ListDeadServicesResponse())
+    monkeypatch.delattr(type(client), "instances")
+    client.put("/services/web/state/1", '{"state": "warning"}')
+    client.put("/services/web/instances/2", '{"address": "h", "port": 1}')
+    assert table(run(stage, "services")) == ["db 1 1", "mail 1 1", "web 2 1"]
+    for name in ("root", "ann"):
+        client.add_user(name, "top")
+    client.add_role("team")
+    client.grant_role("root", "root")
+    client.grant_role("ann", "team")
+    for folder in ("web", "db/instances"):
+        client.grant_permission("team", "read", f"/services/{folder}/", prefix=True)
+    client.enable_auth()
+    assert table(run(stage, "services", user="ann")) == ["web 2 1"]

@@ -36,25 +36,6 @@ def key_of(instance: Instance) -> bytes:
     return f"/services/{instance.service}/instances/{instance.id}".encode()
 
 
-def test_all_services_are_counted_with_a_fixed_number_of_calls(live, monkeypatch) -> None:
-    for name, state in (("a", "passing"), ("a-b", "warning"), ("b", "critical"), ("b", "passing")):
-        live.client.put(f"/services/{name}/instances/{state}", '{"address": "h", "port": 1}')
-        live.client.put(f"/services/{name}/state/{state}", f'{{"state": "{state}"}}')
-    monkeypatch.delattr(type(live.client), "instances")
-    counts = [("a", 1, 1), ("a-b", 1, 0), ("b", 2, 1)]
-    assert [tuple(each.values()) for each in live.json("services")["services"]] == counts
-    ann = live.add_ann(**{"services/b": "read", "services/a/instances": "read"})
-    assert [tuple(each.values()) for each in live.json(*ann, "services")["services"]] == counts[2:]
-
-
-def test_the_list_of_machines_says_how_many_names_it_leaves_out(live) -> None:
-    for n in range(11):
-        definition = f'{{"address": "10.0.0.1", "port": 1, "node": "n{n}"}}'
-        live.client.put(f"/services/a/instances/{n}", definition)
-    assert "n6 n7 and 3 more" in live.run("machine", "list").stdout
-    assert live.json("machine", "list")["machines"][0]["more_names"] == 3
-
-
 def test_failed_services_come_first(coordctl: Coordctl, monkeypatch) -> None:
     dead = {"name": "pay", "time_ms": 1000, "cause": "connection_lost", "failed": 2}
     reply = services.pb.ListDeadServicesResponse(dead=[dead], down=["web"], unavailable=["new"])

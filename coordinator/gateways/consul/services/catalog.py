@@ -286,7 +286,7 @@ def _node_of(call: Call, host: Host) -> replies.Node:
 
 
 def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node | None]:
-    return (host and _node_of(call, host) for host in listing.nodes())
+    return (None if host is None else _node_of(call, host) for host in listing.nodes())
 
 
 def _services(call: Call, node: replies.Node, listing: Listing) -> Iterator[replies.Service]:

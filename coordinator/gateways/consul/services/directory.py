@@ -175,7 +175,7 @@ class Directory:
         split = [*map(split_tag, tags)]
         if any(proxies is False for _, proxies in split):
             audience, tags = BALANCERS, [tag for tag, _ in split if tag]
-        found = () if calling or service == NODES else visible.service(service)
+        found: Sequence[Instance] = () if calling or service == NODES else visible.service(service)
         if not found and service != NODES:
             found = audience.published(visible, service)
         instances = [instance for instance in found if instance.is_called(name, INTERFACE)]
