@@ -209,8 +209,10 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     @property
     def trouble(self) -> str:
         """The instance's `node` if its own state or one of its checks is not passing; otherwise empty."""
-        states = self.own_state, *self.checks.values()
-        return "" if all(each.status == "passing" for each in states) else self.node
+        passing = self.own_state.status == "passing" and (
+            not self.checks or all(each.status == "passing" for each in self.checks.values())
+        )
+        return "" if passing else self.node
 
     @property
     def place(self) -> tuple[int, str]:

@@ -80,12 +80,16 @@ class Groups[K: bytes | str]:
         """Removes one instance and adds another. Both are optional."""
         before, after = old and self._key_of(old), new and self._key_of(new)
         if old and before:
-            members = self.members[before]
-            del members[bisect_left(members, _PLACE(old), key=_PLACE)]
+            members, place = self.members[before], _PLACE(old)
+            position = bisect_left(members, place, key=_PLACE) if len(members) > 1 else 0
             self._changed.add(before)
             if before in self._groups:
                 self._groups[before] = NOBODY
-            if not members and before != after:
+            if new and before == after and place == _PLACE(new):
+                members[position] = new
+                return
+            del members[position]
+            if not members:
                 del self.members[before]
                 self._groups.pop(before, None)
                 self._changed.remove(before)

@@ -71,6 +71,7 @@ def test_all_documented_fields_are_parsed() -> None:
         name="pay",
         full_id="i-1",
         node="ip-10-0-0-7",
+        machine="10.0.0.7",
     )
     assert found.healthy and found.place == (5, "i-1")
 
