@@ -46,8 +46,8 @@ from coordinator_client import (
 )
 from coordinator_common.empty_arguments import EmptyWith, MayBeEmpty
 from coordinator_common.printing import visible
-from coordinator_common.subtrees.reach import EVERYTHING
 lazy from coordctl.key_hints import mention_keys_without_slash, mention_similar_key
+lazy from coordinator_common.subtrees.reach import EVERYTHING
 
 PAGE_KEYS_MIN = 256
 """The number of keys that a prefix listing fetches in its first request.

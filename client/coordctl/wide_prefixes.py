@@ -13,9 +13,9 @@ from coordctl import output
 from coordinator_client import Client, PermissionDenied, RequestRefused
 from coordinator_common.prefixes import prefix_end
 from coordinator_common.printing import visible
-from coordinator_common.subtrees.reach import EVERYTHING
 lazy from coordinator_client import Access
 lazy from coordinator_client._sync.core.own_rights import own_rights
+lazy from coordinator_common.subtrees.reach import EVERYTHING
 
 yes_option = click.option(
     "-y",

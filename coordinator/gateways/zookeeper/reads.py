@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, cast
 
+from coordinator.catalog.reading.cache import RevisionCache
 from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper import jute, membership, replies
 from coordinator.gateways.zookeeper.client import Client
@@ -23,6 +24,9 @@ MULTI_CHILDREN_MAX = 10_000
 CHILDREN_AT_ONCE = 10_000
 """If a znode has more children than this, they are listed in steps, between which other tasks run."""
 NAMES_PER_STEP = 250
+CACHED_CHILDREN_MIN = 500
+"""A list of at least this many children is cached, because all clients that watch it read it after each change."""
+LISTS_SIZE_BYTES_MAX = 4 << 20
 
 Body = bytes | asyncio.Task[bytes]
 """The body of a reply or, if the body is long, a task that encodes it.
@@ -40,6 +44,7 @@ class Reads:
 
     def __init__(self, watches: Watches) -> None:
         self._watches = watches
+        self._lists = RevisionCache[bytes](LISTS_SIZE_BYTES_MAX)
         self.handlers: dict[int, Handler] = {
             Op.PING: lambda client, request: b"",
             Op.EXISTS: self._exists,
@@ -81,14 +86,22 @@ class Reads:
 
     def _children(self, client: Client, request: Read) -> Body:
         node, path = client.caller.node, request.path
-        found = node.state.znodes.children(path, client.identities, CHILDREN_AT_ONCE)
-        names, stat = _unless_error(found)
+        znodes = node.state.znodes
+        stat = _unless_error(znodes.listable(path, client.identities))
         if request.watch:
             self._watches.add(client, Kind.CHILDREN, path)
         end = _stat(*stat) if request.op == Op.GET_CHILDREN2 else b""
-        if isinstance(names, list):
-            return jute.strings(names) + end
-        return asyncio.create_task(_list_in_steps(names, end, node.user))
+
+        def names() -> Any:
+            return _unless_error(znodes.children(path, client.identities, CHILDREN_AT_ONCE))[0]
+
+        if stat.num_children > CHILDREN_AT_ONCE:
+            return asyncio.create_task(_list_in_steps(names(), end, node.user))
+        if stat.num_children < CACHED_CHILDREN_MIN:
+            return jute.strings(names()) + end
+        # The list is sorted, because the order of the keys can change while the children stay the same.
+        key = znodes.prefix + path
+        return self._lists.get(key, stat.pzxid, lambda: jute.strings(sorted(names()))) + end
 
     def _multi(self, client: Client, request: Multi) -> bytes:
         parts, size, children_left = [], 0, MULTI_CHILDREN_MAX

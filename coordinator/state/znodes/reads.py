@@ -87,6 +87,11 @@ class Znodes:
             return entry
         return acls.to_show(entry.znode.acl, identities), self._stat(path, entry)
 
+    def listable(self, path: bytes, identities: Identities) -> Stat | ZnodeError:
+        """Returns the stat of a znode whose children the caller may list."""
+        self._below(path)
+        return self.exists(path, identities)
+
     def children(
         self, path: bytes, identities: Identities, at_once: int = INT_MAX
     ) -> tuple[list[bytes] | Iterator[bytes], Stat] | ZnodeError:
@@ -96,11 +101,9 @@ class Znodes:
         names as they were at this call, even if the state changes while it is read. It goes through all keys below the
         znode, and yields an empty name for each key that adds no new child.
         """
-        below = self._below(path)
-        entry = self._permitted(path, Permit.READ, identities)
-        if not isinstance(entry, ZnodeWithData):
-            return entry
-        stat = self._stat(path, entry)
+        below, stat = self._below(path), self.exists(path, identities)
+        if isinstance(stat, ZnodeError):
+            return stat
         if stat.num_children > at_once:
             built_in = [key for key in self._tree.built_in[1:] if key.startswith(below.key)]
             keys = self._keyspace.copy_keys(below.key + b"\0", below.end)

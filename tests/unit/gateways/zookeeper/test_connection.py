@@ -1,6 +1,7 @@
 """Tests the order of requests, replies and events, and how misbehaving clients are treated."""
 
 import asyncio
+import random
 
 import pytest
 
@@ -12,7 +13,16 @@ from coordinator.state.results import Stat
 from coordinator.state.znodes.events import EventType
 from tests.support.waiting import until
 from tests.unit.gateways.zookeeper.conftest import Event, Reply, serving
-from tests.zookeeper.messages import create, delete, fields, multi, read, request, set_data
+from tests.zookeeper.messages import (
+    OPEN_ACL,
+    create,
+    delete,
+    fields,
+    multi,
+    read,
+    request,
+    set_data,
+)
 
 GET = read(Op.GET_DATA, b"/a")
 LARGE = b"x" * 1_000_000
@@ -217,6 +227,32 @@ async def test_the_root_lists_its_built_in_child_among_many(members, many_childr
     many_children[1].set()
     reply = await (await members.connect()).ask(read(Op.GET_CHILDREN, b"/"))
     assert reply.body == fields([b"zookeeper", b"a", b"a0"])
+
+
+async def test_cached_children_equal_fresh_ones_amid_random_changes(members, monkeypatch):
+    chance, talk = random.Random(1), await members.connect()
+    paths = [b"/a", b"/a/b", b"/a/b-", b"/a/b/c", b"/a/d"]
+    for _ in range(80):
+        path, dice = chance.choice(paths), chance.random()
+        if dice < 0.15:
+            await members.put(b"/zk" + path + chance.choice((b"", b"/\1")))
+        else:
+            unreadable = [(30, b"world", b"anyone")]
+            change = delete(path) if dice < 0.6 else create(path)
+            await talk.ask(
+                (Op.SET_ACL, fields(path, unreadable if dice < 0.2 else OPEN_ACL, -1))
+                if dice < 0.3
+                else change
+            )
+        for path in paths[:2]:
+            found = []
+            for children_min in (0, 99):
+                monkeypatch.setattr(reads, "CACHED_CHILDREN_MIN", children_min)
+                reply = await talk.ask(read(Op.GET_CHILDREN2, path))
+                found.append(
+                    (reply.error, sorted(reply.body[: -STAT.size]), reply.body[-STAT.size :])
+                )
+            assert found[0] == found[1]
 
 
 async def test_a_multi_of_reads_lists_a_bounded_number_of_children(members, monkeypatch):

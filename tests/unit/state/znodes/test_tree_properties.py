@@ -123,6 +123,9 @@ def assert_sane(machine, tree):
 def assert_announced(before, after, events):
     """Asserts that the events turn one tree into the other step by step, and that every change has an event."""
     paths = set(before)
+    for path in before.keys() & after.keys():
+        # The gateway caches a list of children until `pzxid` changes.
+        assert before[path][1] == after[path][1] or before[path][2].pzxid < after[path][2].pzxid
     for type, path, _ in events:
         assert (path in paths) is (type is not EventType.CREATED)
         if type is EventType.CREATED:
