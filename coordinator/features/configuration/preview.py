@@ -202,23 +202,25 @@ def _profiles(*versions: Documents) -> list[str]:
     return [DEFAULT_PROFILE, *sorted(names - {DEFAULT_PROFILE})]
 
 
-def _merge(documents: Documents, profile: str) -> Merged:
-    """Merges as `find_sources` and `jobs.merged` do, but parses each document only once. Raises InvalidDocument."""
+def _merge(documents: Documents, profile: str) -> tuple[Merged, tuple[str, ...]]:
+    """Merges as `jobs.merged` does, and also returns the active profiles. Raises InvalidDocument."""
     active = documents.profiles(() if profile == DEFAULT_PROFILE else (profile,))
     merged = Merged(documents.sources(active))
     merged.settings()
-    return merged
+    return merged, active
 
 
 def _compare(
     written: set[Place], before: Documents, after: Documents, profile: str
 ) -> ProfileOutcome:
     try:
-        new = _merge(after, profile)
+        new, active = _merge(after, profile)
     except InvalidDocument as error:
         return ProfileOutcome(fault=_cut(str(error)))
+    if {DEFAULT_PROFILE, *active}.isdisjoint(place.profile for place in written):
+        return ProfileOutcome()
     try:
-        old, repairs = _merge(before, profile), False
+        old, repairs = _merge(before, profile)[0], False
     except InvalidDocument:
         old, repairs = Merged(()), True
     names = _suspects(
