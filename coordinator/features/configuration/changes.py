@@ -1,6 +1,7 @@
 """The endpoints for changes of configuration: history, differences, and gradual rollouts."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import groupby
 from typing import Annotated
 
@@ -19,14 +20,13 @@ from coordinator.features.configuration.endpoints import (
     RolloutLabels,
     StoredKey,
 )
-from coordinator.features.configuration.reading import read_in_pages, run
+from coordinator.features.configuration.reading import read_in_pages, read_keys, run
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of_keys
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.many_keys import (
     ATTEMPTS_MAX,
     keys_changed,
-    read_all,
     run_all,
     unchanged_since,
 )
@@ -39,13 +39,8 @@ from coordinator.http_framework.values import (
     signature,
     text_of,
 )
-from coordinator.node.interface import Node
 from coordinator.node.serving.failures import unwrap
-from coordinator.state.commands import (
-    DeleteRange,
-    Put,
-    Selector,
-)
+from coordinator.state.commands import UNREADABLE, DeleteRange, Put, Selector
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.view import with_prefix
@@ -398,18 +393,11 @@ class Faults(Struct, kw_only=True):
 async def list_faults(call: HttpCall, query: ApplicationPath) -> Faults:
     """Returns the programs that can't use the newest documents of an application, and why."""
     await call.read()
-    return Faults(faults=read_faults(call.node, query.application))
-
-
-def read_faults(node: Node, application: str) -> list[Fault]:
-    """Returns the faults that an application's programs have reported. Raises RequestError."""
     found = []
-    for kv in read_all(node, with_prefix(faults_of(application).encode())):
-        try:
+    for kv in read_keys(call.node, faults_of(query.application)):
+        with suppress(*UNREADABLE):
             found.append(msgspec.json.decode(kv.value, type=Fault))
-        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
-            continue
-    return found
+    return Faults(faults=found)
 
 
 CHANGES = (

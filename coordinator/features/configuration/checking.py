@@ -9,16 +9,22 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.features.configuration import jobs
 from coordinator.features.configuration.preview import Preview, preview
-from coordinator.features.configuration.reading import entries_in, may_read, run, visible_keys
+from coordinator.features.configuration.reading import (
+    entries_in,
+    may_read,
+    may_read_all,
+    run,
+    visible_keys,
+)
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.reviews import Review, Writes, line_of
 from coordinator.schemas.job import fault_of
 from coordinator.schemas.prover import CHECK_S
-from coordinator.state.commands import Put, Range
+from coordinator.state.commands import Put
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
-from coordinator.state.view import bounds, with_prefix
+from coordinator.state.view import bounds
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.keys import FILES, ROOT, SHARED, Place, place_of, prefix_of
 from coordinator_common.configuration.review import place_written
@@ -160,7 +166,7 @@ async def preview_writes(
     try:
         for prefix in prefixes:
             # The note depends on the rights alone, so it does not reveal whether there are other keys.
-            if node.rights.missing(Range(with_prefix(prefix.encode()))) is not None:
+            if not may_read_all(node, prefix):
                 gaps.append(f"Documents below {prefix} that you may not read are left out.")
             kvs += visible_keys(node, prefix)
         found = await run(call, preview, application, writes, entries_in(kvs))

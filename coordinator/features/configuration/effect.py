@@ -26,11 +26,11 @@ from coordinator.catalog.refreshes import record_key
 from coordinator.errors import invalid
 from coordinator.features.configuration.changes import Fault
 from coordinator.features.configuration.endpoints import ApplicationName, ProgramName
+from coordinator.features.configuration.reading import may_read_all, read_keys
 from coordinator.features.configuration.refresh_records import Record, refreshed_instances
 from coordinator.features.configuration.reports import Reports, decoded, keys_of
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.many_keys import read_all
 from coordinator.http_framework.values import Revision
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range, Selector
@@ -179,7 +179,7 @@ class _Keys:
         states, slicer = [], TimeSlicer(node.user)
         for each in (revision - 1, revision, node.state.revision):
             await slicer.step()
-            kvs = read_all(node, _prefix(prefix_of(application)), each) if each else ()
+            kvs = read_keys(node, prefix_of(application), each) if each else ()
             states.append({kv.key: kv for kv in kvs})
         before, after, now = states
         self.after = after
@@ -230,8 +230,10 @@ class _Survey:
         """Returns the effect. Raises RequestError."""
         effect, catalog = self._effect, self._call.caller.catalog
         shared = self._application == SHARED
-        self._node.require(Range(_prefix(prefix_of(self._application))))
-        effect.partial = shared and not all(map(self._may_read, (PROGRAMS, FAULTS)))
+        self._node.require(Range(with_prefix(prefix_of(self._application).encode())))
+        effect.partial = shared and not all(
+            may_read_all(self._node, each) for each in (PROGRAMS, FAULTS)
+        )
         await self._layers(self._application)
         groups: dict[tuple[str, str, tuple[str, ...], str], _Group] = defaultdict(_Group)
         async for name, kv, report in self._records(Report):
@@ -258,15 +260,12 @@ class _Survey:
         effect.changed_again = any(keys.version != keys.version_now for keys in self._keys.values())
         return effect
 
-    def _may_read(self, prefix: str) -> bool:
-        return self._node.rights.missing(Range(_prefix(prefix))) is None
-
     async def _layers(self, application: str) -> dict[str, _Keys]:
         """Returns the keys of an application and the shared keys. Keys that the user may not read are left out."""
         for name in (SHARED, application):
             if name not in self._keys:
                 self._keys[name] = _Keys()
-                if self._may_read(prefix_of(name)):
+                if may_read_all(self._node, prefix_of(name)):
                     await self._keys[name].read(self._node, name, self._revision)
         return {name: self._keys[name] for name in (SHARED, application)}
 
@@ -400,10 +399,6 @@ class _Survey:
         effect.refusing += len(refusals)
         effect.refused_before += sum(each.refused_before for each in refusals)
         effect.refusals += refusals[: REFUSALS_MAX - len(effect.refusals)]
-
-
-def _prefix(prefix: str) -> Selector:
-    return with_prefix(prefix.encode())
 
 
 def _refusal(instance: str, profiles: list[str], error: str) -> Refusal:

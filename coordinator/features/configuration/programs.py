@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.refreshes import record_key
 from coordinator.features.configuration.endpoints import ApplicationPath, ProgramLabel, ProgramName
-from coordinator.features.configuration.reading import read_keys
+from coordinator.features.configuration.reading import may_read_all, read_keys
 from coordinator.features.configuration.refresh_records import (
     NO_KEYS,
     Record,
@@ -19,9 +19,7 @@ from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.values import signature
 from coordinator.node.interface import Node
-from coordinator.state.commands import Range
 from coordinator.state.model import KeyValue
-from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.keys import (
     DEFAULT_LABEL,
@@ -110,7 +108,7 @@ class Programs:
         """
         await call.read()
         node, names = call.node, [query.application]
-        if node.rights.missing(Range(with_prefix(prefix_of(SHARED).encode()))) is None:
+        if may_read_all(node, prefix_of(SHARED)):
             names.append(SHARED)
         keys = {name: read_keys(node, prefix_of(name)) for name in names}
         now = {name: version_of(kv.mod_revision for kv in kvs) for name, kvs in keys.items()}

@@ -31,9 +31,9 @@ PAGED_KEYS_MAX = 50_000
 """The most keys of one application that are read in pages. A transaction can still compare that many as a range."""
 
 
-def read_keys(node: Node, prefix: str) -> tuple[KeyValue, ...]:
+def read_keys(node: Node, prefix: str, revision: int = 0) -> tuple[KeyValue, ...]:
     """Returns all keys with a prefix. Raises RequestError."""
-    return read_all(node, with_prefix(prefix.encode()))
+    return read_all(node, with_prefix(prefix.encode()), revision)
 
 
 async def read_in_pages(node: UserNode, selector: Selector, revision: int = 0) -> list[KeyValue]:
@@ -74,6 +74,11 @@ def visible_keys(node: UserNode, prefix: str) -> list[KeyValue]:
 def may_read(node: UserNode, key: bytes) -> bool:
     """Returns whether the user may read a key."""
     return node.rights.missing(Range(Selector(key))) is None
+
+
+def may_read_all(node: UserNode, prefix: str) -> bool:
+    """Returns whether the user may read all keys with a prefix."""
+    return node.rights.missing(Range(with_prefix(prefix.encode()))) is None
 
 
 def selectors_of(request: Request) -> list[Selector]:
