@@ -131,11 +131,6 @@ class CheckRunner:
         background.task("checks: hold slots", self._assignment.run)
         background.task("checks: probe for other members", self._for_others.run)
 
-    @property
-    def slots(self) -> frozenset[int]:
-        """The slots that this node holds."""
-        return frozenset(self._assignment.held)
-
     async def _end_runs(self) -> None:
         # No new check can start here, because this node has already released its slots by closing its session.
         for run in list(self._runs):

@@ -963,15 +963,10 @@ def may_name_session(entries: Iterable[bytes], id: int) -> bool:
     return any(encoded in entry for entry in entries)
 
 
-def decode_bundle(entry: bytes) -> list[msgspec.Raw]:
-    """Returns the encoded proposals of an entry; raises ValueError for an unknown version or broken bytes."""
-    return decode_timed_bundle(entry)[1]
-
-
 def decode_timed_bundle(entry: bytes) -> tuple[int, list[msgspec.Raw]]:
     """Returns an entry's time in milliseconds (0 if it has none) and its encoded proposals.
 
-    Raises the same errors as `decode_bundle`.
+    Raises ValueError for an unknown version or broken bytes.
     """
     version = entry[0] if entry else 0
     if version == FORMAT_VERSION:
@@ -984,7 +979,7 @@ def decode_timed_bundle(entry: bytes) -> tuple[int, list[msgspec.Raw]]:
 def decode_commands(entry: bytes) -> tuple[int, list[DecodedProposal]]:
     """Returns an entry's time in milliseconds (0 if it has none) and its decoded proposals.
 
-    Raises the same errors as `decode_bundle`.
+    Raises the same errors as `decode_timed_bundle`.
     """
     if entry[:1] == bytes((TIMED_FORMAT_VERSION,)):
         try:

@@ -28,7 +28,7 @@ from coordinator.state.commands import (
     Compact,
     Put,
     Write,
-    decode_bundle,
+    decode_timed_bundle,
     encode_bundle,
     encode_command,
     encode_proposal,
@@ -75,7 +75,7 @@ def check_entries(content: bytes) -> None:
         applied = machine.apply(entry)
         assert other.apply(entry) == applied
         try:
-            count = len(decode_bundle(entry))
+            count = len(decode_timed_bundle(entry)[1])
         except ValueError, RecursionError:
             count = 0
         assert len(applied.outcomes) == count

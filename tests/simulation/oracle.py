@@ -18,9 +18,9 @@ from coordinator.state.archive import FLAGS
 from coordinator.state.commands import (
     Range,
     SessionExpire,
-    decode_bundle,
     decode_command,
     decode_proposal,
+    decode_timed_bundle,
 )
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Batch, KeyValue, is_system
@@ -171,7 +171,7 @@ class Oracle:
 def _expired_by(entry: bytes, term: int) -> set[int]:
     """Returns the sessions that an entry expires. Expirations from an earlier term are ignored."""
     expired: set[int] = set()
-    for raw in decode_bundle(entry):
+    for raw in decode_timed_bundle(entry)[1]:
         command = decode_command(decode_proposal(raw).command)
         if isinstance(command, SessionExpire) and command.term == term:
             expired.update(command.ids)

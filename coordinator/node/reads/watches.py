@@ -361,9 +361,7 @@ class WatchHub:
 class WatchStream:
     """The watches of one client stream. Watches with something to deliver take turns."""
 
-    def __init__(
-        self, hub: WatchHub, limits: Limits, allows: Allows | None = None, user: str = SYSTEM
-    ) -> None:
+    def __init__(self, hub: WatchHub, allows: Allows | None = None, user: str = SYSTEM) -> None:
         """`allows` is None for a stream that the member uses internally, which may read everything.
 
         The watches count against the limits of `user`.
@@ -373,7 +371,6 @@ class WatchStream:
         """The API's name and the client's address. Only set by APIs whose clients are listed as watching a service."""
         self._hub = hub
         self._allows = allows
-        self._limits = limits
         self._loop = asyncio.get_running_loop()
         self._watchers: dict[int, Watcher] = {}
         self._ready: deque[Watcher] = deque()

@@ -89,7 +89,7 @@ async def test_an_isolated_node_stops_and_others_take_over() -> None:
             on.bus.cut |= {(cut + 1, other), (other, cut + 1)}
         on.bus.behind.add(cut + 1)
         reader = on.members[(cut + 1) % 3].catalog
-        await on.wait(lambda: not on.members[cut].runner.slots)
+        await on.wait(lambda: not on.members[cut].runner._assignment.held)
         await on.wait(
             lambda: all(on.members[i].node.state.session_count == 3 for i in range(3) if i != cut)
         )

@@ -115,7 +115,7 @@ def test_a_bundle_keeps_order_origins_and_numbers() -> None:
         commands.encode_proposal(4, number, command) for number, command in enumerate(encoded)
     )
     assert entry[0] == commands.FORMAT_VERSION
-    proposals = [commands.decode_proposal(raw) for raw in commands.decode_bundle(entry)]
+    proposals = [commands.decode_proposal(raw) for raw in commands.decode_timed_bundle(entry)[1]]
     assert [(p.origin, p.number) for p in proposals] == [(4, n) for n in range(len(EVERYTHING))]
     assert [commands.decode_command(p.command) for p in proposals] == EVERYTHING
 
@@ -123,12 +123,12 @@ def test_a_bundle_keeps_order_origins_and_numbers() -> None:
 @pytest.mark.parametrize("entry", [b"", b"\x00\x90", b"\x03\x90"])
 def test_unknown_format_is_refused(entry: bytes) -> None:
     with pytest.raises(ValueError, match="unknown entry format"):
-        commands.decode_bundle(entry)
+        commands.decode_timed_bundle(entry)
 
 
 def test_invalid_bytes_are_refused() -> None:
     with pytest.raises(msgspec.DecodeError):
-        commands.decode_bundle(b"\x01\x92\xc0")
+        commands.decode_timed_bundle(b"\x01\x92\xc0")
     with pytest.raises(msgspec.DecodeError):
         commands.decode_command(commands.encode_command(Compact(9))[:-1])
 
@@ -157,7 +157,7 @@ def test_the_format_of_a_bundle_is_unchanged() -> None:
     assert entry.hex() == "019193010295a17798a170c40161c4013100c2c2c2c2c0a090"
     timed = commands.encode_bundle([commands.encode_proposal(1, 2, command)], 7)
     assert timed.hex() == "0292079193010295a17798a170c40161c4013100c2c2c2c2c0a090"
-    assert commands.decode_timed_bundle(timed) == (7, commands.decode_bundle(entry))
+    assert commands.decode_timed_bundle(timed) == (7, commands.decode_timed_bundle(entry)[1])
 
 
 def test_entries_of_older_versions_can_be_decoded() -> None:
@@ -166,7 +166,9 @@ def test_entries_of_older_versions_can_be_decoded() -> None:
         "019193010293a17796a170c40161c4013100c2c2c0",
         "019193010294a17798a170c40161c4013100c2c2c2c2c0a0",
     ):
-        proposal = commands.decode_proposal(commands.decode_bundle(bytes.fromhex(written))[0])
+        proposal = commands.decode_proposal(
+            commands.decode_timed_bundle(bytes.fromhex(written))[1][0]
+        )
         assert commands.decode_command(proposal.command) == put
     txn = Txn((), (Range(Selector(b"a"), 3, 1, True),))
     old = msgspec.msgpack.encode(

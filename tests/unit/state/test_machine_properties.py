@@ -264,7 +264,7 @@ def test_an_invalid_proposal_does_not_affect_others(
 ) -> None:
     machine, expected = StateMachine(), StateMachine()
     whole = expected.apply(bundle(step))
-    proposals = [bytes(raw) for raw in commands.decode_bundle(bundle(step))]
+    proposals = [bytes(raw) for raw in commands.decode_timed_bundle(bundle(step))[1]]
     broken = encode_proposal(9, 99, msgspec.msgpack.encode(["nothing", junk]))
     place = min(place, len(proposals))
     applied = machine.apply(encode_bundle([*proposals[:place], broken, *proposals[place:]]))

@@ -53,7 +53,7 @@ class World:
         self.apply(*(Write(Put(k.encode(), value.encode())) for k in keys))
 
     def stream(self) -> WatchStream:
-        return WatchStream(self.hub, self.limits)
+        return WatchStream(self.hub)
 
 
 def install(ahead: World, behind: World) -> None:
@@ -405,7 +405,7 @@ async def test_changed_rights_are_checked_in_steps_and_before_any_delivery(
         work_clock.spend(1)
         return allowed
 
-    streams = [WatchStream(world.hub, world.limits, allows) for _ in range(100)]
+    streams = [WatchStream(world.hub, allows) for _ in range(100)]
     for number, stream in enumerate(streams):
         stream.create(1, Filter(Selector(b"/%d" % (number % groups))), 2)
     allowed = False

@@ -16,7 +16,7 @@ from coordinator.state.commands import (
     Range,
     Selector,
     Write,
-    decode_bundle,
+    decode_timed_bundle,
     encode_command,
     encode_proposal,
 )
@@ -55,7 +55,7 @@ async def test_proposals_of_one_turn_share_a_bundle(bus: Bus) -> None:
     before = len(bus.log)
     await asyncio.gather(*(bus.nodes[0].propose(put(f"/{i}"), soon()) for i in range(50)))
     assert len(bus.log) == before + 1
-    assert len(decode_bundle(bus.log[-1][1])) == 50
+    assert len(decode_timed_bundle(bus.log[-1][1])[1]) == 50
 
 
 async def test_proposals_are_collected_while_the_journal_is_synced(bus: Bus) -> None:
@@ -78,7 +78,7 @@ async def test_bundles_have_a_size_limit_but_may_hold_one_larger_command() -> No
         await asyncio.gather(
             *(bus.nodes[0].propose(put(f"/{i}", "x" * n), soon()) for i, n in enumerate(sizes))
         )
-        bundles = [decode_bundle(entry) for _, entry in bus.log[before:]]
+        bundles = [decode_timed_bundle(entry)[1] for _, entry in bus.log[before:]]
         assert [len(b) for b in bundles] == [2, 1, 1, 1]
 
 
