@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 from itertools import accumulate
+from typing import Any
 
-from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 
 from coordinator.metrics.measures import Histogram
 
@@ -16,6 +17,17 @@ def histogram(name: str, text: str, measured: Histogram) -> HistogramMetricFamil
     bounds = [*map(str, measured.bounds), "+Inf"]
     buckets = list(zip(bounds, accumulate(measured.counts), strict=True))
     return HistogramMetricFamily(name, text, buckets=buckets, sum_value=measured.sum_s)
+
+
+def gauge(name: str, text: str, labels: str, values: Mapping[Any, float]) -> GaugeMetricFamily:
+    """Returns a gauge with a sample for each entry of `values`.
+
+    `labels` has the names of the labels, separated by spaces. With several labels, the keys of `values` are tuples.
+    """
+    family = GaugeMetricFamily(name, text, labels=labels.split())
+    for key, value in values.items():
+        family.add_metric([key] if isinstance(key, str) else key, float(value))
+    return family
 
 
 def counter(name: str, text: str, label: str, counts: Mapping[str, int]) -> CounterMetricFamily:

@@ -9,12 +9,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from coordinator.access.control import AccessControl
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
+from coordinator.metrics.families import counter
 from coordinator.metrics.measures import Measures
 from coordinator.net.encryption import Encryption
 from coordinator.net.http.health import register_health
@@ -241,14 +242,12 @@ class NodeHost:
                 f"Number of open TCP connections to `{name}_address`.",
                 value=0 if port is None else len(port.connections),
             )
-        failures = CounterMetricFamily(
+        yield counter(
             "coordinator_task_failures",
             "How often background work failed unexpectedly and was started again, by `task`.",
-            labels=["task"],
+            "task",
+            self._tasks.failures,
         )
-        for task, count in sorted(self._tasks.failures.items()):
-            failures.add_metric([task], count)
-        yield failures
         for collector in self._collectors:
             yield from collector.collect()
 

@@ -223,7 +223,8 @@ PACKAGES = {
     ),
     "features.decisions": allow(f"audit.entries {GATEWAY}", "msgspec"),
     "features.doctor": allow(
-        f"net.outbound.resolver features.configuration.overview features.decisions features.quotas {GATEWAY}",
+        "net.outbound.resolver features.configuration.overview features.decisions features.quotas "
+        f"metrics.families {GATEWAY}",
         "msgspec prometheus_client coordinator_common.diagnosis coordinator_common.configuration.keys",
     ),
     "features.backups": allow(
@@ -247,7 +248,7 @@ PACKAGES = {
     ),
     "server": allow(
         "errors settings.core settings.fields metrics.measures net access plugins.interface shares.connections work "
-        f"naming state.accounts {NODE}",
+        f"metrics.families naming state.accounts {NODE}",
         "aiohttp prometheus_client structlog coordinator_common.diagnosis.clone",
     ),
     "server.server": allow(

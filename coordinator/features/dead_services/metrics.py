@@ -6,11 +6,11 @@ healthy instance.
 
 from collections.abc import Collection, Iterator
 
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
 from coordinator.features.dead_services.settings import DeadServiceSettings
-from coordinator.metrics.families import HIDDEN
+from coordinator.metrics.families import HIDDEN, gauge
 from coordinator.plugins.interface import User
 
 
@@ -43,10 +43,6 @@ class DeadServiceMetrics(Collector):
         )
 
     def _gauge(self, name: str, text: str, services: Collection[str]) -> Metric:
-        gauge = GaugeMetricFamily(name, text, labels=["service"])
         if self._settings.metrics_name_services or not self._system.node.state.accounts.enabled:
-            for service in services:
-                gauge.add_metric([service], 1)
-        elif services:
-            gauge.add_metric([HIDDEN], len(services))
-        return gauge
+            return gauge(name, text, "service", dict.fromkeys(services, 1))
+        return gauge(name, text, "service", {HIDDEN: len(services)} if services else {})

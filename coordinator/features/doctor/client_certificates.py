@@ -5,11 +5,12 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NoReturn
 
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
 from coordinator.features.quotas.metrics import nameable_users
 from coordinator.features.quotas.settings import QuotaSettings
+from coordinator.metrics.families import gauge
 from coordinator.node.interface import EXAMINE_S
 from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
@@ -41,15 +42,13 @@ class ClientCertificateMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yields the metric."""
-        family = GaugeMetricFamily(
-            "coordinator_client_certificates_ending",
-            "Certificates that clients use with this node, and that are due for renewal. `name` is the user if "
-            "`coordinator_quota_limit` names it, and otherwise empty.",
-            labels=["name"],
-        )
         found = ending([*self._measures.client_certificates(), *self._elsewhere])
         named = nameable_users(self._node, self._settings) if found else None
         counts = Counter(each.user if each.user in (named or ()) else "" for each in found)
-        for name, count in sorted({"": 0, **counts}.items()):
-            family.add_metric([name], count)
-        yield family
+        yield gauge(
+            "coordinator_client_certificates_ending",
+            "Certificates that clients use with this node, and that are due for renewal. `name` is the user if "
+            "`coordinator_quota_limit` names it, and otherwise empty.",
+            "name",
+            {"": 0} | dict(sorted(counts.items())),
+        )

@@ -4,18 +4,18 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from coordinator.access.user_node import UserNode
 from coordinator.features.quotas.settings import QuotaSettings
-from coordinator.metrics.families import HIDDEN, counter
+from coordinator.metrics.families import HIDDEN, counter, gauge
 from coordinator.metrics.measures import Measures
 from coordinator.shares.fairness import RESOURCES
 from coordinator.shares.quotas import text_of
 from coordinator_common.quota_keys import PrefixQuota, UserQuota
 
-_LABELS = ["kind", "name", "resource"]
+_LABELS = "kind name resource"
 _NO_REFUSALS = {
     (kind, resource): 0
     for kind, quota in (("prefix", PrefixQuota), ("user", UserQuota))
@@ -57,34 +57,30 @@ class QuotaMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
-        limits = GaugeMetricFamily(
-            "coordinator_quota_limit",
-            "The limits of each quota. `kind` is `prefix` or `user`, `name` is that prefix or user, and `resource` "
-            "says what is limited, such as `keys`. If authentication is on and `metrics_name_quotas` is off, `name` "
-            "is `(hidden)`, and the fullest quota of each kind and resource stands for all.",
-            labels=_LABELS,
-        )
-        used = GaugeMetricFamily(
-            "coordinator_quota_used",
-            "The amount of each quota that is in use, with the same labels as `coordinator_quota_limit`. There is no "
-            "series for the resource `writes_per_s`.",
-            labels=_LABELS,
-        )
         named = nameable_users(self._node, self._settings)
-        quotas = self._quotas.visible()
         series: dict[tuple[str, str, str], list[_Use]] = defaultdict(list)
-        for quota in quotas:
+        for quota in self._quotas.visible():
             kind, name = ("prefix", text_of(quota.prefix)) if quota.prefix else ("user", quota.user)
             for resource, limit in quota.limits.items():
                 use = _Use(limit, quota.used.get(resource))
                 series[kind, HIDDEN if named is None else name, resource].append(use)
-        for owner, uses in series.items():
-            # A sum would let a large, empty quota keep the alert on a full one from firing.
-            fullest = max(uses, key=_Use.fullness)
-            limits.add_metric(owner, fullest.limit)
-            if fullest.used is not None:
-                used.add_metric(owner, fullest.used)
-        yield from (limits, used)
+        # A sum would let a large, empty quota keep the alert on a full one from firing.
+        fullest = {owner: max(uses, key=_Use.fullness) for owner, uses in series.items()}
+        yield gauge(
+            "coordinator_quota_limit",
+            "The limits of each quota. `kind` is `prefix` or `user`, `name` is that prefix or user, and `resource` "
+            "says what is limited, such as `keys`. If authentication is on and `metrics_name_quotas` is off, `name` "
+            "is `(hidden)`, and the fullest quota of each kind and resource stands for all.",
+            _LABELS,
+            {owner: use.limit for owner, use in fullest.items()},
+        )
+        yield gauge(
+            "coordinator_quota_used",
+            "The amount of each quota that is in use, with the same labels as `coordinator_quota_limit`. There is no "
+            "series for the resource `writes_per_s`.",
+            _LABELS,
+            {owner: use.used for owner, use in fullest.items() if use.used is not None},
+        )
         yield from self._tight_limits(named)
         by_quotas, by_shares = self._quotas.refusals()
         refusals = CounterMetricFamily(
@@ -106,19 +102,6 @@ class QuotaMetrics(Collector):
 
     def _tight_limits(self, named: set[str] | None) -> Iterator[Metric]:
         """`named` has the users that may be named. If it is None, neither users nor prefixes may be."""
-        near = GaugeMetricFamily(
-            "coordinator_share_used_ratio",
-            "How much is used of a user's fair share of a `resource` (`kind` is `share`), or of the limit for all "
-            "users (`total`). A series exists from 0.9 on. `name` is the user if `coordinator_quota_limit` names "
-            "it, and otherwise empty.",
-            labels=_LABELS,
-        )
-        refusing = GaugeMetricFamily(
-            "coordinator_quota_refusing_seconds",
-            "For how long a quota has been refusing requests on this member, with the same labels as "
-            "`coordinator_quota_limit`. A series ends 5 minutes after its last refusal (`writes_per_s`: 1).",
-            labels=_LABELS,
-        )
         ratios: dict[tuple[str, str, str], float] = {}
         durations: dict[tuple[str, str, str], float] = {}
         for each in self._measures.tight_limits():
@@ -132,7 +115,18 @@ class QuotaMetrics(Collector):
                 durations[labels] = max(durations.get(labels, 0), each.refused_for_s)
             elif not of_quota and each.limit:
                 ratios[labels] = max(ratios.get(labels, 0), each.used / each.limit)
-        for family, values in (near, ratios), (refusing, durations):
-            for labels, value in values.items():
-                family.add_metric(labels, value)
-            yield family
+        yield gauge(
+            "coordinator_share_used_ratio",
+            "How much is used of a user's fair share of a `resource` (`kind` is `share`), or of the limit for all "
+            "users (`total`). A series exists from 0.9 on. `name` is the user if `coordinator_quota_limit` names "
+            "it, and otherwise empty.",
+            _LABELS,
+            ratios,
+        )
+        yield gauge(
+            "coordinator_quota_refusing_seconds",
+            "For how long a quota has been refusing requests on this member, with the same labels as "
+            "`coordinator_quota_limit`. A series ends 5 minutes after its last refusal (`writes_per_s`: 1).",
+            _LABELS,
+            durations,
+        )

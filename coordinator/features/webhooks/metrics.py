@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from coordinator.metrics.families import histogram
+from coordinator.metrics.families import gauge, histogram
 from coordinator.metrics.measures import SHORT_S, Histogram
 
 _RANDOM_ID = re.compile("[0-9a-f]{16}")
@@ -27,29 +27,25 @@ class WebhookMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
-        webhooks = GaugeMetricFamily(
+        failing = [id for id, fails in self.failing.items() if fails]
+        yield gauge(
             "coordinator_webhooks",
             "Webhooks that this member delivers, by `state`: `active`, or `failing` if the last request failed.",
-            labels=["state"],
+            "state",
+            {"failing": len(failing), "active": len(self.failing) - len(failing)},
         )
-        failing = sum(self.failing.values())
-        webhooks.add_metric(["failing"], failing)
-        webhooks.add_metric(["active"], len(self.failing) - failing)
-        yield webhooks
         yield GaugeMetricFamily(
             "coordinator_webhooks_gone",
             "Webhooks in the whole cluster that are paused because their target answered with HTTP status 410 (Gone).",
             value=len(self.gone),
         )
-        stuck = GaugeMetricFamily(
+        stuck = [(id, "failing") for id in failing] + [(id, "gone") for id in self.gone]
+        yield gauge(
             "coordinator_webhook_stuck",
             "1 for each webhook whose `state` is `failing` or `gone`. The label `webhook` is its random id.",
-            labels=["webhook", "state"],
+            "webhook state",
+            {(id, state): 1 for id, state in stuck if _RANDOM_ID.fullmatch(id)},
         )
-        for state, ids in ("failing", filter(self.failing.get, self.failing)), ("gone", self.gone):
-            for id in filter(_RANDOM_ID.fullmatch, ids):
-                stuck.add_metric([id, state], 1)
-        yield stuck
         yield CounterMetricFamily(
             "coordinator_webhook_requests_failed",
             "Requests that the target of a webhook did not accept.",

@@ -6,7 +6,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from coordinator.consensus.interface import Role
-from coordinator.metrics.families import counter, histogram
+from coordinator.metrics.families import counter, gauge, histogram
 from coordinator.metrics.measures import POSTPONEMENT_CAUSES, Measures
 from coordinator.node.interface import AlarmKind, Node
 from coordinator.version import BUILD
@@ -24,25 +24,38 @@ class NodeCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
-        yield self._info()
+        node = self._node
+        yield gauge(
+            PREFIX + "info",
+            "Identifies this node by the labels `member` (its name), `version` and `cluster` (the cluster's id). The "
+            "value is always 1.",
+            "member version cluster",
+            {(node.member.name, BUILD, f"{node.state.cluster_id:x}"): 1},
+        )
         yield from self._gauges()
         yield from self._counters()
         yield from self._histograms()
         yield from self._postponements()
-        yield self._peers()
-        yield self._alarms()
-        yield self._troubles()
-
-    def _info(self) -> Metric:
-        info = GaugeMetricFamily(
-            PREFIX + "info",
-            "Identifies this node by the labels `member` (its name), `version` and `cluster` (the cluster's id). The "
-            "value is always 1.",
-            labels=["member", "version", "cluster"],
+        others = (each for each in node.members() if each.peer.id != node.member.id)
+        yield gauge(
+            PREFIX + "peer_connected",
+            "Whether this member is connected to the member that the label `peer` names.",
+            "peer",
+            {each.peer.name: each.connected for each in others},
         )
-        cluster = f"{self._node.state.cluster_id:x}"
-        info.add_metric([self._node.member.name, BUILD, cluster], 1)
-        return info
+        alarms = [alarm.kind for alarm in node.alarms()]
+        yield gauge(
+            PREFIX + "alarms",
+            "Number of active alarms, by `kind`. An alarm reports a problem that an operator must resolve.",
+            "kind",
+            {kind.value: alarms.count(kind) for kind in AlarmKind},
+        )
+        yield gauge(
+            PREFIX + "trouble",
+            "Whether this member has the health problem that the label `cause` names, such as `disk-low`.",
+            "cause",
+            {cause: cause == node.trouble for cause in TROUBLES},
+        )
 
     def _gauges(self) -> Iterator[Metric]:
         node, state, status = self._node, self._node.state, self._node.consensus_status
@@ -149,7 +162,7 @@ class NodeCollector(Collector):
 
     def _postponements(self) -> Iterator[Metric]:
         found = self._measures.postponements()
-        sessions = GaugeMetricFamily(
+        yield gauge(
             PREFIX + "sessions_postponed",
             "Sessions that the leader keeps past their expiry because of a problem in the cluster. Only the leader "
             "counts them. The label `cause` is `overload` (a member that handles the keep-alives is overloaded), "
@@ -157,13 +170,12 @@ class NodeCollector(Collector):
             "not answer), `leader_change` (a new leader has restarted the TTLs) or `outage` (the TTLs were restarted "
             "after the cluster was unavailable). If a member is overloaded or does not answer, `coordctl doctor` "
             "names it. Numbers above 250 are estimates.",
-            labels=["cause"],
+            "cause",
+            {
+                c: sum(each.sessions for each in found if each.cause == c)
+                for c in POSTPONEMENT_CAUSES
+            },
         )
-        for cause in POSTPONEMENT_CAUSES:
-            sessions.add_metric(
-                [cause], sum(each.sessions for each in found if each.cause == cause)
-            )
-        yield sessions
         yield GaugeMetricFamily(
             PREFIX + "session_postponement_seconds",
             "How long the most overdue session has been kept beyond its TTL, or beyond the time that its disconnected "
@@ -283,36 +295,3 @@ class NodeCollector(Collector):
             ),
         ):
             yield histogram(f"{PREFIX}{name}_seconds", text, measured)
-
-    def _peers(self) -> Metric:
-        peers = GaugeMetricFamily(
-            PREFIX + "peer_connected",
-            "Whether this member is connected to the member that the label `peer` names.",
-            labels=["peer"],
-        )
-        for member in self._node.members():
-            if member.peer.id != self._node.member.id:
-                peers.add_metric([member.peer.name], float(member.connected))
-        return peers
-
-    def _troubles(self) -> Metric:
-        troubles = GaugeMetricFamily(
-            PREFIX + "trouble",
-            "Whether this member has the health problem that the label `cause` names, such as `disk-low`.",
-            labels=["cause"],
-        )
-        current = self._node.trouble
-        for cause in TROUBLES:
-            troubles.add_metric([cause], float(cause == current))
-        return troubles
-
-    def _alarms(self) -> Metric:
-        alarms = GaugeMetricFamily(
-            PREFIX + "alarms",
-            "Number of active alarms, by `kind`. An alarm reports a problem that an operator must resolve.",
-            labels=["kind"],
-        )
-        current = [alarm.kind for alarm in self._node.alarms()]
-        for kind in AlarmKind:
-            alarms.add_metric([kind.value], current.count(kind))
-        return alarms

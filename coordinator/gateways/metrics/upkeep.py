@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from coordinator.metrics.families import gauge
 from coordinator.metrics.measures import Measures
 
 
@@ -17,36 +18,28 @@ class UpkeepCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
-        yield from self._certificates()
-        yield from self._backups()
-
-    def _certificates(self) -> Iterator[Metric]:
-        expiry = GaugeMetricFamily(
+        files = self._measures.certificates()
+        yield gauge(
             "coordinator_certificate_expiry_timestamp_seconds",
             "Earliest expiry time in the certificate chains that are in use. The label `setting` names the setting "
             "for the certificate file.",
-            labels=["setting"],
+            "setting",
+            {each.setting: each.expires_s for each in files},
         )
-        due = GaugeMetricFamily(
+        yield gauge(
             "coordinator_certificate_renewal_due",
             "Whether a certificate expires so soon that the node warns about it. The label `setting` names the "
             "setting for the certificate file.",
-            labels=["setting"],
+            "setting",
+            {each.setting: time.time() >= each.warn_s for each in files},
         )
-        failing = GaugeMetricFamily(
+        yield gauge(
             "coordinator_certificate_reload_failing",
             "Whether changed TLS files could not be loaded, so that only their usable parts are taken. The label "
             "`setting` names the certificate's setting, even if the fault is in its key file or CA file.",
-            labels=["setting"],
+            "setting",
+            {f.setting: bool(f.reload_error) for f in files if f.setting.endswith("cert_file")},
         )
-        for each in self._measures.certificates():
-            if each.setting.endswith("cert_file"):
-                failing.add_metric([each.setting], float(bool(each.reload_error)))
-            expiry.add_metric([each.setting], each.expires_s)
-            due.add_metric([each.setting], float(time.time() >= each.warn_s))
-        yield from (expiry, due, failing)
-
-    def _backups(self) -> Iterator[Metric]:
         newest = GaugeMetricFamily(
             "coordinator_backup_timestamp_seconds",
             "When the newest backup in `backup_dir` was taken, or 0 if there is no backup.",
