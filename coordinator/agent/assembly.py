@@ -101,13 +101,11 @@ class Plan:
     def host(self) -> AgentHost:
         """Creates the `AgentHost`. This method must be called in the event loop. Raises ConfigError."""
         kept = self._folder.node_id()
+        identity = self._identity._replace(id=self._node_id or kept)
         try:
-            identity = self._identity._replace(id=self._node_id or str(uuid.UUID(kept)))
             nodes = Nodes(self._nodes, self._tls, tls_1_3_only=self.options.tls_1_3_only)
-        except InvalidArgument as error:
+        except (InvalidArgument, ValueError) as error:
             raise ConfigError(str(error)) from None
-        except ValueError:
-            raise ConfigError("the file node-id in data_dir must have a UUID") from None
         return AgentHost(identity, self.config, self._load, self._folder, nodes)
 
     def _load(self, remembered: Registry) -> config.Config:

@@ -283,9 +283,7 @@ def _add_service(registry: Registry, source: Source, block: dict[str, Any], scri
     try:
         check_token(service.token)
         registry.add_service(service, service.token, from_file=True, replace=True, scripts=scripts)
-    except ConsulError as error:
-        raise source.error(error.message, *_names(block)) from None
-    except ValueError as error:
+    except (ConsulError, ValueError) as error:
         raise source.error(str(error), *_names(block)) from None
 
 

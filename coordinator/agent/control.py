@@ -39,9 +39,7 @@ _OLD_KINDS = {
     "agent_master": "agent_recovery",
     "dns_token": "dns",
 }
-_UNUSED_KINDS = {
-    **dict.fromkeys(("replication", "acl_replication_token"), "there is one datacenter"),
-}
+_UNUSED_KINDS = ("replication", "acl_replication_token")
 
 
 class NewToken(Document):
@@ -100,7 +98,7 @@ class Control:
             raise ConsulError(401, "ACL support disabled")
         await self._rights.require_agent(token_of(request), fresh=True)
         if name in _UNUSED_KINDS:
-            raise ConsulError(501, f"This token is not supported: {_UNUSED_KINDS[name]}")
+            raise ConsulError(501, "This token is not supported: there is one datacenter")
         if (kind := _OLD_KINDS.get(name, name)) not in host.tokens:
             raise ConsulError(404, f"Token {name[:100]!r} is unknown")
         token = decode(NewToken, await request.read()).token

@@ -66,16 +66,7 @@ class Folder:
 
     def registry(self) -> Registry:
         """Returns the services and checks that were registered through the API. Raises ConfigError."""
-        try:
-            content = self._registry.read_bytes()
-            found = msgspec.json.decode(content, type=Registry, dec_hook=lambda _, n: Duration(n))
-        except FileNotFoundError:
-            return Registry()
-        except (OSError, msgspec.DecodeError, TypeError, ValueError) as error:
-            raise ConfigError(
-                f"can't read {self._registry}: {error}. Delete it, and let the programs register again"
-            ) from None
-        return found.remembered()
+        return _read(self._registry, Registry, "let the programs register again").remembered()
 
     def save_registry(self, registry: Registry) -> None:
         """Saves the services and checks that were registered through the API. Raises OSError."""
@@ -83,14 +74,7 @@ class Folder:
 
     def tokens(self) -> dict[str, str]:
         """Returns the ACL tokens that were set through the API, by kind (such as `default`). Raises ConfigError."""
-        try:
-            return msgspec.json.decode(self._tokens.read_bytes(), type=dict[str, str])
-        except FileNotFoundError:
-            return {}
-        except (OSError, ValueError) as error:
-            raise ConfigError(
-                f"can't read {self._tokens}: {error}. Delete it, and set the tokens again"
-            ) from None
+        return _read(self._tokens, dict[str, str], "set the tokens again")
 
     def save_token(self, kind: str, token: str) -> None:
         """Saves an ACL token under the name `kind`. An empty `token` deletes it. Raises ConfigError or OSError."""
@@ -141,3 +125,13 @@ class Folder:
         except OSError:
             with contextlib.suppress(OSError):
                 self._results.unlink()
+
+
+def _read[T](file: Path, kind: type[T], remedy: str) -> T:
+    """Returns the content of a JSON file, or an empty `kind` if the file is missing. Raises ConfigError."""
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=kind, dec_hook=lambda _, n: Duration(n))
+    except FileNotFoundError:
+        return kind()
+    except (OSError, msgspec.DecodeError, TypeError, ValueError) as error:
+        raise ConfigError(f"can't read {file}: {error}. Delete it, and {remedy}") from None

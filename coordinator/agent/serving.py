@@ -35,6 +35,7 @@ from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.naming import is_loopback
 from coordinator.net.datagrams import ReplyingTransport
 from coordinator.net.http.listener import server_log
+from coordinator.net.listening import listen
 from coordinator.server import readiness
 from coordinator.signals import reload_on_sighup
 
@@ -158,19 +159,14 @@ async def running(
 
 
 def _bound(address: Address, kind: socket.SocketKind) -> socket.socket:
-    bound = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, kind)
     try:
-        if kind == socket.SOCK_STREAM:
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            # Accepted connections inherit TCP_NODELAY from the listening socket.
-            bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        bound.bind(address)
-        if kind == socket.SOCK_STREAM:
-            bound.listen(BACKLOG)
+        (bound,), _ = listen(*address, kind, backlog=BACKLOG)
     except OSError as error:
-        bound.close()
         message = f"can't listen at {address[0]}, port {address[1]}: {error.strerror}"
         raise listen_error(message, error) from None
+    if kind == socket.SOCK_STREAM:
+        # Accepted connections inherit TCP_NODELAY from the listening socket.
+        bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return bound
 
 
