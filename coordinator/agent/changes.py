@@ -12,7 +12,7 @@ from coordinator.agent.relay import token_of
 from coordinator.agent.rights import Rights
 from coordinator.catalog.health import TTL
 from coordinator.catalog.instances import InstanceState
-from coordinator.gateways.consul.calls import BOOLEANS, reply
+from coordinator.gateways.consul.calls import boolean_of, reply
 from coordinator.gateways.consul.documents import decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.declared_checks import reported, updated
@@ -56,7 +56,7 @@ class Changes:
 
     async def register(self, request: web.Request) -> web.Response:
         service, token = decode(AgentService, await request.read()), token_of(request)
-        replace = _boolean(request, "replace-existing-checks")
+        replace = boolean_of(request.query, "replace-existing-checks")
         known = await self._rights.require_name(token, service.name)
         return await self._change(
             token,
@@ -76,7 +76,7 @@ class Changes:
             raise ConsulError(400, "Missing service ID")
         if not request.query.get("enable"):
             raise ConsulError(400, "Missing value for enable")
-        enable = _boolean(request, "enable")
+        enable = boolean_of(request.query, "enable")
 
         def edit(registry: Registry) -> None:
             if id and id not in registry.services:
@@ -117,9 +117,3 @@ class Changes:
             raise ConsulError(500, f'CheckID "{id}" does not have associated TTL')
         await self._host.report(running, result)
         return reply()
-
-
-def _boolean(request: web.Request, name: str) -> bool:
-    if (found := BOOLEANS.get(request.query.get(name, "0"))) is None:
-        raise ConsulError(400, f"Invalid value for ?{name}")
-    return found

@@ -20,7 +20,12 @@ from coordinator.gateways.consul.calls import reply, wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.metrics import Metric, metrics_reply
 from coordinator.gateways.consul.services import replies
-from coordinator.gateways.consul.services.agent import STATUSES, as_wanted, description
+from coordinator.gateways.consul.services.agent import (
+    Health,
+    description,
+    health_of_id,
+    health_of_name,
+)
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.gateways.consul.services.host_protocol import READ
 from coordinator.gateways.consul.services.records import OwnCheck, TaggedAddress
@@ -104,25 +109,18 @@ class Views:
 
     async def health_by_id(self, request: web.Request) -> web.Response:
         id = request.match_info["name"]
-        if not id or id not in await self._visible(request, [id]):
-            missing = {"AggregatedStatus": "critical", "Service": None, "Checks": None}
-            return as_wanted(request, missing, f"ServiceId {id} not found", 404)
-        status, document = self._health(id)
-        return as_wanted(request, document, status, STATUSES[status])
+        visible = id and id in await self._visible(request, [id])
+        return health_of_id(request, id, self._health(id) if visible else None)
 
     async def health_by_name(self, request: web.Request) -> web.Response:
         name, services = request.match_info["name"], self._host.registry.services
         ids = [id for id, service in services.items() if service.definition.name == name]
         found = [self._health(id) for id in await self._visible(request, ids)]
-        if not found:
-            return as_wanted(request, [], f"ServiceName {name} Not Found", 404)
-        worst = max((status for status, _ in found), key=list(STATUSES).index)
-        return as_wanted(request, [document for _, document in found], worst, STATUSES[worst])
+        return health_of_name(request, name, found)
 
-    def _health(self, id: str) -> tuple[str, object]:
+    def _health(self, id: str) -> Health:
         checks = self._checks(id) + self._checks(HOST)
-        status = replies.summary(checks)
-        return status, {"AggregatedStatus": status, "Service": self._service(id), "Checks": checks}
+        return Health(replies.summary(checks), self._service(id), checks)
 
     def _service(self, id: str) -> replies.Service:
         given = self._host.registry.services[id].definition

@@ -144,10 +144,7 @@ class Call:
 
     def boolean(self, name: str) -> bool:
         """Returns whether a parameter is present with no value, or with a value that means true."""
-        found = BOOLEANS.get(self._parameters.get(name, "0"))
-        if found is None:
-            raise ConsulError(400, f"Invalid value for ?{name}")
-        return found
+        return boolean_of(self._parameters, name)
 
     def number(self, name: str) -> int | None:
         """Returns a parameter as an unsigned 64-bit integer, or None if the parameter is missing."""
@@ -322,6 +319,13 @@ class Call:
             }
         response.headers.update(headers)
         return response
+
+
+def boolean_of(parameters: Mapping[str, str], name: str) -> bool:
+    """Like `Call.boolean`. Raises ConsulError."""
+    if (found := BOOLEANS.get(parameters.get(name, "0"))) is None:
+        raise ConsulError(400, f"Invalid value for ?{name}")
+    return found
 
 
 def wait_s_of(text: str) -> float:

@@ -41,6 +41,14 @@ STATUSES = {"passing": 200, "warning": 429, "critical": 503, "maintenance": 503}
 _ALIVE, _FAILED = 1, 4
 
 
+class Health(msgspec.Struct, rename="pascal"):
+    """A service in a reply to `agent/health/service`."""
+
+    aggregated_status: str
+    service: replies.Service | None
+    checks: list[replies.Check] | None
+
+
 class Agent:
     """Serves the read-only endpoints `agent/…`."""
 
@@ -114,12 +122,7 @@ class Agent:
     async def health_by_id(self, call: Call) -> web.Response:
         id = named(call, "service ID")
         await call.read(catalog=True)
-        found = next(_health(call, self._registered(call, id)), None)
-        if found is None:
-            missing = {"AggregatedStatus": "critical", "Service": None, "Checks": None}
-            return as_wanted(call.request, missing, f"ServiceId {id} not found", 404)
-        status, document = found
-        return as_wanted(call.request, document, status, STATUSES[status])
+        return health_of_id(call.request, id, next(_health(call, self._registered(call, id)), None))
 
     async def health_by_name(self, call: Call) -> web.Response:
         name = named(call, "service name")
@@ -129,9 +132,7 @@ class Agent:
         found = list(_health(call, listing._replace(instances=instances)))
         if not found:
             call.catalog.note_if_hidden(portable_service(name))
-            return as_wanted(call.request, [], f"ServiceName {name} Not Found", 404)
-        worst = max((status for status, _ in found), key=list(STATUSES).index)
-        return as_wanted(call.request, [document for _, document in found], worst, STATUSES[worst])
+        return health_of_name(call.request, name, found)
 
 
 def _service(call: Call, instance: Instance) -> replies.Service:
@@ -139,16 +140,29 @@ def _service(call: Call, instance: Instance) -> replies.Service:
     return replace(service, create_index=0, modify_index=0)
 
 
-def _health(call: Call, listing: Listing) -> Iterator[tuple[str, object]]:
-    """Yields each service's aggregated status, and its JSON document for `agent/health/service`."""
+def _health(call: Call, listing: Listing) -> Iterator[Health]:
     for instance in listing.services():
         entry = replies.entry_of(instance, listing.record(instance), "")
         checks = [check for check in entry.checks if check.check_id != replies.NODE_ALIVE]
-        status, service = replies.summary(checks), _service(call, instance)
-        yield status, {"AggregatedStatus": status, "Service": service, "Checks": checks}
+        yield Health(replies.summary(checks), _service(call, instance), checks)
 
 
-def as_wanted(request: web.Request, document: object, text: str, status: int) -> web.Response:
+def health_of_id(request: web.Request, id: str, found: Health | None) -> web.Response:
+    """Returns the reply to `agent/health/service/id`."""
+    if found is None:
+        return _as_wanted(request, Health("critical", None, None), f"ServiceId {id} not found", 404)
+    return _as_wanted(request, found, found.aggregated_status, STATUSES[found.aggregated_status])
+
+
+def health_of_name(request: web.Request, name: str, found: list[Health]) -> web.Response:
+    """Returns the reply to `agent/health/service/name`."""
+    if not found:
+        return _as_wanted(request, [], f"ServiceName {name} Not Found", 404)
+    worst = max((each.aggregated_status for each in found), key=list(STATUSES).index)
+    return _as_wanted(request, found, worst, STATUSES[worst])
+
+
+def _as_wanted(request: web.Request, document: object, text: str, status: int) -> web.Response:
     """Returns the health of services as JSON, or as text if the request asks for that."""
     accepted = "text" if request.headers.get("Accept") == "text/plain" else ""
     if request.query.get("format", accepted) == "text":
