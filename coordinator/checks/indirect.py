@@ -166,5 +166,5 @@ class ProbesForOthers:
             or question.check not in instance.check_definitions
         ):
             return None
-        check = ScheduledCheck(instance, question.check, None, self._node.limits).check
+        check = ScheduledCheck.of(instance, question.check, None, self._node.limits).check
         return check if check and check.target else None

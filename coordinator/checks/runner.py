@@ -256,7 +256,7 @@ class CheckRunner:
     def _new_check(
         self, instance: Instance, name: str, known: CheckResult | None, now: float
     ) -> ScheduledCheck:
-        scheduled = ScheduledCheck(instance, name, known, self._limits)
+        scheduled = ScheduledCheck.of(instance, name, known, self._limits)
         self._next_first_run = max(now, self._next_first_run)
         # If the instance's definition changed after the result was stored, the result may be about a different target.
         # In that case, run the check soon.

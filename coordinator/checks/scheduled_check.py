@@ -2,8 +2,8 @@
 
 import copy
 import random
-from collections.abc import Mapping
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Self
 
 from coordinator.catalog.health import TTL, CheckResult, is_current
 from coordinator.catalog.instances import Instance, InstanceState
@@ -29,86 +29,66 @@ JITTER = 0.05
 """The share of the interval by which runs vary, so that checks that began together drift apart."""
 
 
+@dataclass(slots=True, eq=False)
 class ScheduledCheck:
     """The schedule and state of one health check, based on the instance's definition as this node knows it."""
 
-    __slots__ = (
-        "again",
-        "basis",
-        "began",
-        "check",
-        "counter",
-        "critical_since",
-        "dropped",
-        "due",
-        "error",
-        "first_revision",
-        "had_result",
-        "id",
-        "name",
-        "pace",
-        "reached_by",
-        "removable_from",
-        "revision",
-        "running",
-        "searches",
-        "service",
-        "settled",
-        "startup",
-        "unreached",
-        "unresponsive",
-    )
+    service: str
+    id: str
+    name: str
+    basis: tuple[object, ...]
+    revision: int
+    """The revision of the instance's last registration."""
+    first_revision: int
+    """The revision of the registration from which `check` was read."""
+    check: Check | None
+    error: str
+    """Why the definition is invalid, or an empty string if it is valid."""
+    counter: ResultCounter
+    had_result: bool = False
+    """Whether the catalog had a result of this periodic check when the instance last changed."""
+    pace: NotePace = field(default_factory=NotePace)
+    startup: StartupProbes = field(default_factory=StartupProbes)
+    due: float | None = None
+    """When the next run begins, or None if this check is not run."""
+    running: bool = False
+    """Whether a run is under way, or waits for its turn."""
+    again: bool = False
+    """Whether the next run begins as soon as the current run has ended."""
+    dropped: bool = False
+    """Whether this node no longer runs this check."""
+    began: float = 0.0
+    """When the last run began."""
+    unresponsive: bool = False
+    """Whether this node's last probe failed, and took long to do so."""
+    unreached: bool = False
+    """Whether this node's last probe could not connect."""
+    reached_by: str | None = None
+    """The name of the member that reached the target instead."""
+    searches: int = 0
+    """Counts the searches for such a member, so that the members take turns; see `indirect.py`."""
+    settled: bool = False
+    """Whether the check copies a machine's health and its stored result is `passing`; see `SETTLED_FACTOR`."""
+    critical_since: float | None = None
+    removable_from: float = 0.0
+    """When the next attempt to remove the instance may begin."""
 
-    def __init__(
-        self, instance: Instance, name: str, known: CheckResult | None, limits: Limits
-    ) -> None:
+    @classmethod
+    def of(cls, instance: Instance, name: str, known: CheckResult | None, limits: Limits) -> Self:
         """`known` is the check's stored result, if it has one."""
-        self.service, self.id, self.name = instance.service, instance.id, name
-        self.basis = _basis(instance, name)
-        self.revision = instance.mod_revision
-        """The revision of the instance's last registration."""
-        self.first_revision = instance.mod_revision
-        """The revision of the registration from which `check` was read."""
-        self.check: Check | None = None
-        self.error = ""
-        """Why the definition is invalid, or an empty string if it is valid."""
+        fields, check, fault = instance.whole.check_definitions[name], None, ""
         try:
-            fields: Mapping[str, Any] = instance.whole.check_definitions[name]
-            self.check = parse_check(
+            check = parse_check(
                 fields, instance.address, instance.port, limits.check_interval_ms_min
             )
         except InvalidCheck as error:
-            self.error = str(error)
-        current = known is not None and is_current(fields, instance, known)
-        state = known.state if known and current else None
-        self.counter = ResultCounter.of(self.check, state, fields.get("initial"))
-        self.had_result = False
-        """Whether the catalog had a result of this periodic check when the instance last changed."""
-        self.pace = NotePace()
-        self.startup = StartupProbes()
-        self.due: float | None = None
-        """When the next run begins, or None if this check is not run."""
-        self.running = False
-        """Whether a run is under way, or waits for its turn."""
-        self.again = False
-        """Whether the next run begins as soon as the current run has ended."""
-        self.dropped = False
-        """Whether this node no longer runs this check."""
-        self.began = 0.0
-        """When the last run began."""
-        self.unresponsive = False
-        """Whether this node's last probe failed, and took long to do so."""
-        self.unreached = False
-        """Whether this node's last probe could not connect."""
-        self.reached_by: str | None = None
-        """The name of the member that reached the target instead."""
-        self.searches = 0
-        """Counts the searches for such a member, so that the members take turns; see `indirect.py`."""
-        self.settled = False
-        """Whether the check copies a machine's health and its stored result is `passing`; see `SETTLED_FACTOR`."""
-        self.critical_since: float | None = None
-        self.removable_from = 0.0
-        """When the next attempt to remove the instance may begin."""
+            fault = str(error)
+        state = known.state if known and is_current(fields, instance, known) else None
+        counter = ResultCounter.of(check, state, fields.get("initial"))
+        basis, revision = _basis(instance, name), instance.mod_revision
+        return cls(
+            instance.service, instance.id, name, basis, revision, revision, check, fault, counter
+        )
 
     @property
     def pair(self) -> tuple[str, str]:

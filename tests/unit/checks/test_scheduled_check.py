@@ -34,7 +34,7 @@ def instance(check: dict[str, Any], session: int = 7, revision: int = 5) -> Inst
 
 
 def watch(check: dict[str, Any], known: CheckResult | None = None) -> ScheduledCheck:
-    return ScheduledCheck(instance(check), "c", known, Limits())
+    return ScheduledCheck.of(instance(check), "c", known, Limits())
 
 
 def test_the_stored_result_is_the_first_status() -> None:
