@@ -255,19 +255,16 @@ async def _ask(
     """
     import grpc.aio
 
+    from coordinator_client.pb.cluster_pb2_grpc import ClusterStub
     from coordinator_common.unreached import explain
 
     async with await open_resolved_async(
         address, encrypted.credentials if encrypted else None
     ) as channel:
-        call: Any = channel.unary_unary(
-            "/coordinator.v1.Cluster/Join",
-            request_serializer=cluster_pb2.JoinRequest.SerializeToString,
-            response_deserializer=cluster_pb2.JoinResponse.FromString,
-        )
+        stub: Any = ClusterStub(channel)
         request = cluster_pb2.JoinRequest(name=settings.name, join_secret=settings.join_secret)
         try:
-            reply: cluster_pb2.JoinResponse = await call(request, timeout=ASK_TIMEOUT_S)
+            reply: cluster_pb2.JoinResponse = await stub.Join(request, timeout=ASK_TIMEOUT_S)
             return reply
         except grpc.aio.AioRpcError as error:
             code, message = error.code(), explain(error.details() or error.code().name)

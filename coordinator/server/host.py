@@ -25,7 +25,7 @@ from coordinator.plugins.interface import Caller, Gateway, Host, Site, User
 from coordinator.server.callers import NamedUser
 from coordinator.server.clone_hold import CloneHold
 from coordinator.server.linearizable_reads import LinearizableReads
-from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
+from coordinator.server.ports import GuardedDatagrams, TcpEndpoint, TcpPort, UdpPort
 from coordinator.server.sites import HttpServer, HttpSite
 from coordinator.server.tasks import Run, Supervisor
 from coordinator.settings.core import Settings
@@ -96,11 +96,11 @@ class NodeHost:
         self.on_stop = self._tasks.on_stop
         self._tcp: dict[str, TcpPort] = {}
         self._udp: dict[str, UdpPort] = {}
-        self._http = {
-            HTTP_ADDRESS: self._http_server(
-                settings.limits.http_connections_max, "http_connections_max"
-            )
-        }
+        self._http_server = partial(
+            HttpServer, access, settings, encrypted_only=self.encrypted_only
+        )
+        most = settings.limits.http_connections_max
+        self._http = {HTTP_ADDRESS: self._http_server(most, "http_connections_max")}
         """The HTTP servers, by the names of their address settings."""
         self._collectors: list[Collector] = []
         self._shared: dict[object, Any] = {}
@@ -182,8 +182,9 @@ class NodeHost:
         if tls:
             raise ValueError(f"{address} must be declared with tls=False, as datagrams have no TLS")
         if where:
+            closed = self.node.freshness.is_behind
             self._udp[address] = UdpPort(
-                self._purposes[address], where, make, self.node.freshness.is_behind, refusal
+                self._purposes[address], where, lambda: GuardedDatagrams(make(), closed, refusal)
             )
 
     def http(
@@ -201,15 +202,6 @@ class NodeHost:
             server = self._http[address] = self._http_server(self._limit(limit), limit)
             self._add_tcp(address, server.endpoint(self._purposes[address], where), tls=tls)
         return HttpSite(self._http[address], errors, token_of, asks_for_stale)
-
-    def _http_server(self, connections_max: int, setting: str) -> HttpServer:
-        return HttpServer(
-            self._access,
-            self.settings,
-            connections_max,
-            setting,
-            encrypted_only=self.encrypted_only,
-        )
 
     def grpc(
         self,

@@ -6,6 +6,7 @@ import socket
 import sys
 from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, cast
 
 from coordinator.access.control import AccessControl
@@ -46,17 +47,11 @@ class UdpPort:
     """The UDP sockets of one gateway address."""
 
     def __init__(
-        self,
-        purpose: str,
-        address: str,
-        make: Callable[[], asyncio.DatagramProtocol],
-        closed: Callable[[], bool],
-        refusal: Callable[[bytes], bytes | None],
+        self, purpose: str, address: str, make: Callable[[], asyncio.DatagramProtocol]
     ) -> None:
-        """While `closed` returns True, datagrams are not served, but answered with the result of `refusal`."""
         self._purpose = purpose
         self._address = address
-        self._make: Callable[[], _Datagrams] = lambda: _Datagrams(make(), closed, refusal)
+        self._make = make
         self._open: list[socket.socket | asyncio.BaseTransport] = []
 
     def bind(self) -> None:
@@ -75,19 +70,14 @@ class UdpPort:
             self._open.pop().close()
 
 
-class _Datagrams(asyncio.DatagramProtocol):
+@dataclass(eq=False)
+class GuardedDatagrams(asyncio.DatagramProtocol):
     """Passes datagrams from a socket to a gateway's protocol, or refuses them while the port is closed."""
 
-    def __init__(
-        self,
-        protocol: asyncio.DatagramProtocol,
-        closed: Callable[[], bool],
-        refusal: Callable[[bytes], bytes | None],
-    ) -> None:
-        self._protocol = protocol
-        self._closed = closed
-        self._refusal = refusal
-        self._transport: asyncio.DatagramTransport
+    _protocol: asyncio.DatagramProtocol
+    _closed: Callable[[], bool]
+    _refusal: Callable[[bytes], bytes | None]
+    """Returns the answer to a datagram that arrives while `_closed` returns True."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.DatagramTransport", transport)
@@ -171,7 +161,7 @@ class TcpPort:
             self._acceptors.append(
                 Acceptor(
                     bound,
-                    self._make,
+                    partial(_Connection, self),
                     self.encryption,
                     self.greeting_s,
                     self.users.full,
@@ -181,9 +171,6 @@ class TcpPort:
                     busy=lambda: bool(current_scheduler().queues),
                 )
             )
-
-    def _make(self) -> _Connection:
-        return _Connection(self)
 
     def transports(self) -> list[asyncio.Transport]:
         """Returns the transports of the established connections."""

@@ -86,10 +86,8 @@ async def answer_requests(node: UserNode, data_dir: Path, record: Record) -> NoR
         try:
             await _regain(node, request)
         except RequestError as error:
-            event, reply = (
-                msgspec.structs.replace(event, result=error.reason),
-                Reply(request.id, str(error)),
-            )
+            event = msgspec.structs.replace(event, result=error.reason)
+            reply = Reply(request.id, str(error))
         record(msgspec.structs.replace(event, user=SYSTEM_NAME))
         log.warning(
             "a request to regain root was made on this machine",

@@ -222,29 +222,18 @@ def limit(
     descriptors: bool = False,
     internal: bool = False,
     capped_by: tuple[str, ...] = (),
+    table: str = "limits",
 ) -> int:
     """Declares a number in the table `limits`; see `Setting` for `descriptors`, `internal` and `capped_by`."""
     parse = partial(_number, least, most)
     setting = Setting(
-        help, parse, table="limits", descriptors=descriptors, internal=internal, capped_by=capped_by
+        help, parse, table=table, descriptors=descriptors, internal=internal, capped_by=capped_by
     )
     return declare(default, setting)
 
 
-def timing(
-    default: int,
-    help: str,
-    *,
-    least: int = 1,
-    most: int | None = None,
-    internal: bool = False,
-    capped_by: tuple[str, ...] = (),
-) -> int:
-    """Declares a timeout or a period, in the table `timing`."""
-    parse = partial(_number, least, most)
-    return declare(
-        default, Setting(help, parse, table="timing", internal=internal, capped_by=capped_by)
-    )
+timing = partial(limit, table="timing")
+"""Declares a timeout or a period, in the table `timing`."""
 
 
 def parse_address(name: str, address: str) -> tuple[str, int]:

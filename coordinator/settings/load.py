@@ -74,8 +74,11 @@ def _where_it_belongs(name: str, known: Mapping[str, Setting]) -> str:
     """Returns a hint for a setting that is in the wrong table, or an empty string if no setting has that name."""
     for full_name, setting in known.items():
         if setting.name == name.rpartition(".")[2]:
-            table = full_name.rpartition(".")[0]
-            place = f"below the line [{table}]" if table else "at the top, above all tables"
+            place = (
+                f"below the line [{setting.table}]"
+                if setting.table
+                else "at the top, above all tables"
+            )
             variable = ENVIRONMENT_PREFIX + full_name.replace(".", "_").upper()
             return f": in the file, {setting.name} belongs {place}; its variable is {variable}"
     return ""
