@@ -7,12 +7,21 @@ from collections.abc import Sequence
 from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.messages import code_of
 from coordinator.gateways.dns.names import write_host
-from coordinator.gateways.dns.queries import AAAA, HEADER, IN, NOERROR, RD, TC, A, read_query
+from coordinator.gateways.dns.queries import (
+    AAAA,
+    HEADER,
+    IN,
+    NOERROR,
+    RD,
+    TC,
+    A,
+    read_query,
+    skip_name,
+)
 
 _QUESTION = struct.Struct(">HH")
 _RECORD = struct.Struct(">HHIH")
 _SIZES = {A: 4, AAAA: 16}
-_POINTER = 0xC0
 
 
 class Recursors:
@@ -49,13 +58,11 @@ def addresses_in(answer: bytes, at: int) -> list[bytes]:
     found = []
     try:
         for _ in range(HEADER.unpack_from(answer)[3]):
-            while 0 < answer[at] < _POINTER:
-                at += answer[at] + 1
-            at += 2 if answer[at] else 1
+            at = skip_name(answer, at)
             type, _, _, size = _RECORD.unpack_from(answer, at)
             at += _RECORD.size + size
             if _SIZES.get(type) == size and at <= len(answer):
                 found.append(answer[at - size : at])
-    except IndexError, struct.error:
+    except IndexError, ValueError, struct.error:
         pass
     return found

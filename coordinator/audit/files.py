@@ -6,6 +6,7 @@ if an operator moves or deletes it.
 
 import contextlib
 import io
+import itertools
 import os
 import re
 import zlib
@@ -116,14 +117,12 @@ class AuditFiles:
         return True
 
     def _append(self, lines: bytes, newest_ms: int) -> None:
-        file = self._open()
-        try:
+        with contextlib.ExitStack() as stack:
+            stack.callback(os.close, file := self._open())
             size = os.fstat(file).st_size
             if size and size + len(lines) > self._size_max:
                 self._rotate()
-                os.close(file)
-                file = -1
-                file = self._open()
+                stack.callback(os.close, file := self._open())
                 size = os.fstat(file).st_size
             if size and os.pread(file, 1, size - 1) != b"\n":
                 # A crash has left the last line incomplete, so begin a new line.
@@ -140,9 +139,6 @@ class AuditFiles:
             if os.fstat(file).st_mtime_ns < newest_ms * 1_000_000:
                 with contextlib.suppress(OSError):
                     os.utime(file, ns=(newest_ms * 1_000_000,) * 2)
-        finally:
-            if file >= 0:
-                os.close(file)
 
     def _open(self) -> int:
         # Without O_NONBLOCK, a pipe in place of the file could block for ever.
@@ -154,23 +150,15 @@ class AuditFiles:
 
     def _rotate(self) -> None:
         """Rotates the log: moves each file to the next numeric suffix, and keeps at most `audit_files_max` files."""
-        number = self._files_max
-        while self._delete(self._old(number)):
-            number += 1
+        with contextlib.suppress(FileNotFoundError):
+            for number in itertools.count(self._files_max):
+                self._old(number).unlink()
         for number in range(self._files_max - 1, 0, -1):
             newer = self._old(number - 1) if number > 1 else self.path
             with contextlib.suppress(FileNotFoundError):
                 os.replace(newer, self._old(number))
         if self._files_max == 1:
-            self._delete(self.path)
-
-    def _delete(self, path: Path) -> bool:
-        """Deletes a file; returns whether it existed."""
-        try:
-            path.unlink()
-        except FileNotFoundError:
-            return False
-        return True
+            self.path.unlink(missing_ok=True)
 
     # --- searching --------------------------------------------------------------------------------------
 

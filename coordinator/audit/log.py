@@ -7,6 +7,7 @@ further events are also only counted.
 """
 
 import asyncio
+import contextlib
 import time
 from collections import defaultdict
 from collections.abc import Callable
@@ -183,10 +184,8 @@ class AuditLog:
         """Writes the remaining entries."""
         self.end_period()
         self._closed = True
-        ends_at = asyncio.get_running_loop().time() + END_S
-        while self._writing is not None:
-            left_s = ends_at - asyncio.get_running_loop().time()
-            if not (await asyncio.wait({self._writing}, timeout=left_s))[0]:
-                break
-            await asyncio.sleep(0)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(END_S):
+                while self._writing is not None:
+                    await asyncio.wait({self._writing})
         self._thread.shutdown(wait=False)

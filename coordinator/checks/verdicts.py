@@ -92,16 +92,15 @@ def verdict(
     return outcome if passed else InstanceState(status, outcome.note)
 
 
+@dataclass(slots=True, eq=False)
 class NotePace:
     """Limits how often a check's result is written if only its note has changed.
 
     The pause doubles with each such write, because some notes differ in every run.
     """
 
-    __slots__ = ("_pause_s", "_written_at")
-
-    def __init__(self) -> None:
-        self._pause_s, self._written_at = 0.0, -math.inf
+    _pause_s: float = 0.0
+    _written_at: float = -math.inf
 
     def due(self, status: str, pause_s_max: float = NOTE_PAUSE_S_MAX) -> float:
         """Returns when a new note may be written.

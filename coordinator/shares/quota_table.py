@@ -5,6 +5,7 @@ When a quota is set, and after a restart, the member counts only the bytes that 
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 
 import structlog
 
@@ -28,18 +29,16 @@ def size_of(kv: KeyValue | None) -> int:
     return 0 if kv is None else len(kv.key) + len(kv.value)
 
 
+@dataclass(slots=True, eq=False)
 class LimitedPrefix:
     """A prefix with a quota."""
 
-    __slots__ = ("measured_to", "prefix", "quota", "size_bytes")
-
-    def __init__(self, prefix: bytes, quota: PrefixQuota) -> None:
-        self.prefix = prefix
-        self.quota = quota
-        self.size_bytes = 0
-        """The total size of the keys and values that have been measured so far."""
-        self.measured_to: bytes | None = b""
-        """The last key that was measured, or None once all keys are measured."""
+    prefix: bytes
+    quota: PrefixQuota
+    size_bytes: int = 0
+    """The total size of the keys and values that have been measured so far."""
+    measured_to: bytes | None = b""
+    """The last key that was measured, or None once all keys are measured."""
 
 
 class QuotaTable:
