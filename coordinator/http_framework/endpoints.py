@@ -30,7 +30,8 @@ PREFIX = "/api/v1"
 
 Handler = Callable[..., Awaitable[Any]]
 
-_VARIABLE = re.compile(r"\{(/?)(\w+)\}")
+_VARIABLE = re.compile(r"\\\{(/?)(\w+)\\\}")
+"""Matches a variable in a path to which `re.escape` was applied."""
 _BROKEN_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _WORDS = {"int": "a whole number", "bool": "true or false", "str": "text"}
 """The words that replace the names of types in error messages."""
@@ -84,12 +85,9 @@ class Endpoint:
 
     def __post_init__(self) -> None:
         hints = get_type_hints(self.handler, include_extras=True)
-        position, pattern = 0, ""
-        for found in _VARIABLE.finditer(self.path):
-            pattern += re.escape(self.path[position : found.start()])
-            pattern += f"(?P<{found[2]}>{'/.*' if found[1] else '[^/]+'})"
-            position = found.end()
-        pattern += re.escape(self.path[position:])
+        pattern = _VARIABLE.sub(
+            lambda found: f"(?P<{found[2]}>{'/.*' if found[1] else '[^/]+'})", re.escape(self.path)
+        )
         for name, value in (
             ("pattern", re.compile(pattern, re.DOTALL)),
             ("query", hints.get("query")),

@@ -9,20 +9,18 @@ from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Reply
 from coordinator.http_framework.failures import key_not_found, revision_mismatch
-from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed, unchanged_since
+from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed, run, unchanged_since
 from coordinator.http_framework.selection import one_key
 from coordinator.http_framework.values import Id, WriteRevision, session_of
 from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import (
-    Compare,
     DeleteRange,
-    Operator,
     Put,
     Range,
     Selector,
-    Target,
     Txn,
     Write,
+    unchanged,
 )
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.results import (
@@ -113,9 +111,7 @@ async def replace_key(
     if not conditions.allow(expected):
         raise revision_mismatch(expected)
     put = Put(one_key(call.node.limits, key), value, keep_session=bool(conditions and session))
-    revision, result = await _write(call, Txn((unchanged_since(key, before),), (put,)))
-    assert isinstance(result, TxnResult)
-    if not result.succeeded:
+    if (revision := await run(call.node, Txn((unchanged_since(key, before),), (put,)))) is None:
         return None
     return _written(revision, created=before is None, left=0 if conditions else session)
 
@@ -157,7 +153,6 @@ async def _write_if(
 
     Returns the revision of the write and the key's previous revision, which is 0 if the key did not exist.
     """
-    selector = Selector(key)
     expected = conditions.only_revision
     if expected is None:
         await call.read()
@@ -166,10 +161,9 @@ async def _write_if(
     for _ in range(ATTEMPTS_MAX):
         if not conditions.allow(expected):
             raise revision_mismatch(expected)
-        unchanged = Compare(selector, Operator.EQUAL, Target.MOD_REVISION, expected)
         creates = isinstance(op, Put) and not expected
         write = msgspec.structs.replace(op, keep_session=False) if creates else op
-        txn = Txn((unchanged,), (write,), (Range(selector, keys_only=True),))
+        txn = Txn((unchanged(key, expected),), (write,), (Range(Selector(key), keys_only=True),))
         revision, result = await _write(call, txn)
         assert isinstance(result, TxnResult)
         if result.succeeded:

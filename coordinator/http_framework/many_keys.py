@@ -87,9 +87,9 @@ def size_bytes_max(limits: Limits) -> int:
     return limits.peer_frame_size_bytes_max // 2
 
 
-async def run(node: UserNode, txn: Txn) -> int | None:
+async def run(node: UserNode, txn: Txn, deadline: float | None = None) -> int | None:
     """Runs a transaction, and returns its revision, or None if a condition does not hold. Raises RequestError."""
-    outcome = await node.propose(Write(txn), node.timing.deadline())
+    outcome = await node.propose(Write(txn), deadline or node.timing.deadline())
     result = unwrap(outcome.result)
     assert isinstance(result, TxnResult)
     return outcome.revision if result.succeeded else None

@@ -37,7 +37,7 @@ MUTATIONS = [
     Mutation(
         "a-conditional-write-is-compared-when-it-is-applied",
         "coordinator/http_framework/key_writes.py",
-        "        txn = Txn((unchanged,), ",
+        "        txn = Txn((unchanged(key, expected),), ",
         "        txn = Txn((), ",
         f"{TESTS}/test_keys.py",
     ),

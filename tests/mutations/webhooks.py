@@ -62,7 +62,7 @@ MUTATIONS = [
     of_webhooks(
         "a-wait-of-a-webhook-survives-its-node",
         "delivery",
-        "progress.retry_ms_of(webhook) / 1000",
+        "self._saved.retry_ms_of(self.webhook) / 1000",
         "0",
         "answers",
     ),

@@ -146,10 +146,7 @@ def read_webhooks(state: State, limits: Limits, most: int) -> Iterator[Webhook]:
     """Yields at most `most` webhooks, in ascending order of their ids. Invalid keys are left out."""
     found = state.range(Range(ALL_DEFINITIONS, limit=most))
     assert isinstance(found, RangeResult)
-    for kv in found.kvs:
-        webhook = _read(kv, limits)
-        if webhook is not None:
-            yield webhook
+    yield from filter(None, (_read(kv, limits) for kv in found.kvs))
 
 
 def read_webhook(state: State, id: str, limits: Limits) -> Webhook | None:

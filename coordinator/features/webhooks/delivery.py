@@ -10,6 +10,7 @@ goes on sending. It may then combine changes differently when it repeats them, s
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from http import HTTPStatus
 from time import perf_counter
 
@@ -43,46 +44,33 @@ SAVE_ATTEMPTS = 3
 JITTER = 0.2
 """The fraction by which retry delays vary at random."""
 
-Save = Callable[[Webhook, Progress], Awaitable[bool]]
-Pause = Callable[[Webhook], Awaitable[bool]]
-
 log = structlog.get_logger()
 
 
+@dataclass(eq=False)
 class Delivery:
     """Sends one webhook's changes to its target (the HTTP server), while the webhook is assigned to this node."""
 
-    def __init__(
-        self,
-        webhook: Webhook,
-        progress: Progress,
-        owner: UserNode,
-        sender: Sender,
-        save: Save,
-        pause: Pause,
-        confirmed: Callable[[], bool],
-        metrics: WebhookMetrics,
-        settings: WebhookSettings,
-    ) -> None:
-        """`owner` gives access to this node with only the rights of the webhook's owner.
+    webhook: Webhook
+    _progress: Progress
+    _owner: UserNode
+    """Gives access to this node with only the rights of the webhook's owner."""
+    _sender: Sender
+    _save: Callable[[Webhook, Progress], Awaitable[bool]]
+    _pause: Callable[[Webhook], Awaitable[bool]]
+    """`_save` and `_pause` return whether their write was applied."""
+    _confirmed: Callable[[], bool]
+    """Returns whether it is certain that no other node delivers this webhook."""
+    _metrics: WebhookMetrics
+    _settings: WebhookSettings
 
-        `save` and `pause` return whether their write was applied. `confirmed` returns whether it is certain that no
-        other node delivers this webhook.
-        """
-        self.webhook = webhook
-        self._progress = self._saved = progress
-        self._owner = owner
-        self._settings = settings
-        self._sender = sender
-        self._save = save
-        self._pause = pause
-        self._confirmed = confirmed
-        self._metrics = metrics
+    def __post_init__(self) -> None:
+        self._saved = self._progress
         self._save_at = 0.0
         self._failed_saves = 0
         self._loop = asyncio.get_running_loop()
         self._retry_at = 0.0
-        self._hold(progress.retry_ms_of(webhook) / 1000 - owner.clock.now_s())
+        self._hold(self._saved.retry_ms_of(self.webhook) / 1000 - self._owner.clock.now_s())
 
     async def run(self) -> None:
         """Delivers changes until the task is cancelled, and then saves the progress."""

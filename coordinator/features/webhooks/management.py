@@ -5,7 +5,6 @@ keys as the system user, so users need no access to those keys. Methods raise Re
 """
 
 import asyncio
-import contextlib
 import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -31,6 +30,8 @@ from coordinator.features.webhooks.definitions import (
 from coordinator.features.webhooks.requests import trial_request
 from coordinator.features.webhooks.sender import Sender
 from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.http_framework import many_keys
+from coordinator.http_framework.many_keys import ATTEMPTS_MAX
 from coordinator.http_framework.selection import select
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
 from coordinator.node.serving.clone import is_clone
@@ -46,11 +47,9 @@ from coordinator.state.commands import (
     Selector,
     Target,
     Txn,
-    Write,
     unchanged,
 )
 from coordinator.state.model import SYSTEM
-from coordinator.state.results import RangeResult, TxnResult
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import StuckWebhook
@@ -58,8 +57,6 @@ from coordinator_common.services.check_definitions import InvalidCheck
 from coordinator_common.sign_on import is_signed_on
 from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
-ATTEMPTS_MAX = 10
-"""The maximum number of times that a write is tried when it conflicts with concurrent writes."""
 LOOKUP_S = 2.0
 _CHANGED = "others change webhooks at the same time"
 
@@ -182,7 +179,7 @@ class WebhookManager:
             gone = before.gone and paused is None and url is None
             put = webhook.having(paused=paused_now, url=url_now, gone=gone)
             condition = unchanged(put.key, webhook.changed)
-            if (await self._run(client, Txn((condition,), (put,)))).succeeded:
+            if await self._run(client, Txn((condition,), (put,))):
                 self._record(client, "change webhook", id, url_now, paused=paused_now)
                 return await self._report(client, self._find(client, id))
         raise _busy(_CHANGED)
@@ -225,7 +222,7 @@ class WebhookManager:
             definition, keys = webhook.definition, (definition_key(id), progress_key(id))
             condition = unchanged(definition_key(id), webhook.changed)
             deletes = tuple(DeleteRange(Selector(key)) for key in keys)
-            if (await self._run(client, Txn((condition,), deletes))).succeeded:
+            if await self._run(client, Txn((condition,), deletes)):
                 self._record(client, "delete webhook", id, definition.url, paused=definition.paused)
                 return self._node.state.revision
         raise _busy(_CHANGED)
@@ -278,14 +275,15 @@ class WebhookManager:
             target = parse_url(url)
         except InvalidCheck as error:
             raise invalid("url", error.fault) from None
-        with contextlib.suppress(TimeoutError, Unreachable):
+        try:
             async with asyncio.timeout(LOOKUP_S):
-                try:
-                    await self._resolver.resolve(target.host, target.port)
-                except Outside:
-                    raise invalid(
-                        "url", "is outside of the networks that webhooks may connect to"
-                    ) from None
+                await self._resolver.resolve(target.host, target.port)
+        except Outside:
+            raise invalid(
+                "url", "is outside of the networks that webhooks may connect to"
+            ) from None
+        except TimeoutError, Unreachable:
+            pass
 
     def _check_start(self, wanted: int | None, field: str) -> None:
         if wanted is None:
@@ -298,17 +296,15 @@ class WebhookManager:
 
     async def _create(self, client: Client, id: str, definition: Definition) -> bool:
         """Writes a new webhook; returns False if another one was created at the same time."""
-        state = self._node.state
-        found = state.range(Range(ALL_DEFINITIONS, count_only=True))
-        assert isinstance(found, RangeResult)
-        if found.count >= self._settings.webhooks_max:
+        state, most = self._node.state, self._settings.webhooks_max
+        found = unwrap(state.range(Range(ALL_DEFINITIONS, count_only=True)))
+        if found.count >= most:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,
                 "TOO_MANY_WEBHOOKS",
                 f"there are {found.count} webhooks already (webhooks_max)",
-                {"limit": str(self._settings.webhooks_max), "applied": "no"},
+                {"limit": str(most), "applied": "no"},
             )
-        most = self._settings.webhooks_max
         owners = (each.owner for each in read_webhooks(state, self._limits, most))
         client.node.require_share(
             "webhooks", most, found.count, lambda: sum(name == client.node.user for name in owners)
@@ -317,13 +313,10 @@ class WebhookManager:
             ALL_DEFINITIONS, Operator.LESS, Target.CREATE_REVISION, state.revision + 1
         )
         put = Put(definition_key(id), msgspec.json.encode(definition))
-        return (await self._run(client, Txn((none_since,), (put,)))).succeeded
+        return await self._run(client, Txn((none_since,), (put,)))
 
-    async def _run(self, client: Client, txn: Txn) -> TxnResult:
-        outcome = await self._node.propose(Write(txn), client.deadline_s())
-        result = unwrap(outcome.result)
-        assert isinstance(result, TxnResult)
-        return result
+    async def _run(self, client: Client, txn: Txn) -> bool:
+        return await many_keys.run(self._node, txn, client.deadline_s()) is not None
 
     def _record(self, client: Client, action: str, id: str, url: str, *, paused: bool) -> None:
         """Records an action in the audit log, with only the URL's host and port, because the rest may be secret."""

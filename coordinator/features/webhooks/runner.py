@@ -24,6 +24,7 @@ from coordinator.features.webhooks.delivery import Delivery
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.relay import RelayingSender, relay_for_others
 from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.http_framework import many_keys
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.plugins.interface import Background, Host
 from coordinator.serving.feed import follow_prefix
@@ -35,11 +36,9 @@ from coordinator.state.commands import (
     Selector,
     Target,
     Txn,
-    Write,
     unchanged,
 )
 from coordinator.state.model import SYSTEM
-from coordinator.state.results import TxnResult
 from coordinator_common.webhook_keys import definition_key
 
 SAVE_TIMEOUT_S = 2.0
@@ -169,9 +168,8 @@ class WebhookRunner:
         if revision is None:
             return False
         held = unchanged(slot_key(webhook.slot, self._assignment.root), revision)
-        write = Write(Txn((held, condition), (put,)))
+        txn, deadline = Txn((held, condition), (put,)), self._loop.time() + SAVE_TIMEOUT_S
         try:
-            outcome = await self._node.propose(write, self._loop.time() + SAVE_TIMEOUT_S)
+            return await many_keys.run(self._node, txn, deadline) is not None
         except RequestError:
             return False
-        return isinstance(outcome.result, TxnResult) and outcome.result.succeeded

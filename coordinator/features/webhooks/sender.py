@@ -11,6 +11,7 @@ import hashlib
 import hmac
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from types import SimpleNamespace
@@ -37,31 +38,26 @@ arrives.
 """
 
 
+@dataclass(eq=False)
 class NotDelivered(Exception):
     """The target did not accept a request; the message says why."""
 
-    def __init__(
-        self,
-        message: str,
-        status: int = 0,
-        retry_after_s: float = 0.0,
-        *,
-        timed_out: bool = False,
-        dropped: bool = False,
-        unreached: bool = False,
-    ) -> None:
-        super().__init__(message)
-        self.status = status
-        """The HTTP status of the answer, or 0 if there was no answer."""
-        self.retry_after_s = retry_after_s
-        """The delay that the target asked for with `Retry-After`. It may be infinite."""
-        self.too_large = status == 413
-        self.timed_out = timed_out or status in (408, 504)
-        """Whether the request was sent but timed out, either on this node or as reported by status 408 or 504."""
-        self.dropped = dropped
-        """Whether the target was reached, but ended the connection without an answer."""
-        self.unreached = unreached
-        """Whether the target's host neither accepted nor refused a connection, so that the network may be at fault."""
+    message: str
+    status: int = 0
+    """The HTTP status of the answer, or 0 if there was no answer."""
+    retry_after_s: float = 0.0
+    """The delay that the target asked for with `Retry-After`. It may be infinite."""
+    timed_out: bool = False
+    """Whether the request was sent but timed out, either on this node or as reported by status 408 or 504."""
+    dropped: bool = False
+    """Whether the target was reached, but ended the connection without an answer."""
+    unreached: bool = False
+    """Whether the target's host neither accepted nor refused a connection, so that the network may be at fault."""
+
+    def __post_init__(self) -> None:
+        super().__init__(self.message)
+        self.too_large = self.status == 413
+        self.timed_out |= self.status in (408, 504)
 
     @property
     def may_be_size(self) -> bool:

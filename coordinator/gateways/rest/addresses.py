@@ -49,11 +49,9 @@ class AddressList:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-
-    @property
-    def endpoints(self) -> tuple[Endpoint, ...]:
-        """The HTTP endpoints that this object serves."""
-        return (Endpoint("GET", "/cluster/addresses", self.list_addresses, about_node=True),)
+        self.endpoints = (
+            Endpoint("GET", "/cluster/addresses", self.list_addresses, about_node=True),
+        )
 
     async def list_addresses(self, call: HttpCall) -> Addresses:
         """Returns the addresses at which this node serves each protocol."""

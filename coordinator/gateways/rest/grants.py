@@ -23,16 +23,12 @@ from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
 LAYOUT_TIMEOUT_S = 1.0
 
 AccessName = Literal["read", "write", "read-write"]
-ACCESS: dict[str, Access] = {
-    "read": Access.READ,
-    "write": Access.WRITE,
-    "read-write": Access.READ_WRITE,
-}
 ACCESS_NAMES: dict[Access, AccessName] = {
     Access.READ: "read",
     Access.WRITE: "write",
     Access.READ_WRITE: "read-write",
 }
+ACCESS: dict[str, Access] = {name: access for access, name in ACCESS_NAMES.items()}
 _PURPOSES = {each.option: each for each in PURPOSES}
 
 

@@ -12,17 +12,17 @@ from coordinator.http_framework.values import (
     Base64Value,
     ChangeRevision,
     ChangeTime,
+    Entry,
     Id,
     TextValue,
     Truncated,
     ValueSize,
-    shorten,
+    entry,
     signature,
-    text_of,
 )
 from coordinator.serving.key_history import list_versions
 from coordinator.state.commands import Selector
-from coordinator.state.model import Cause, KeyValue, signed_id
+from coordinator.state.model import Cause, KeyValue
 
 
 class HistoryQuery(Struct, kw_only=True):
@@ -82,13 +82,10 @@ def _version(kv: KeyValue, cause: Cause, value_limit: int | None) -> Version:
     found.author, found.time = signature(kv.stamp)
     if found.deleted:
         found.cause = cause.name.lower()
-        return found
-    value = shorten(kv.value, value_limit)
-    if len(value) < len(kv.value):
-        found.truncated = True
-    found.value, found.value_base64 = text_of(value)
-    if kv.session:
-        found.session = str(signed_id(kv.session))
+    else:
+        shown: Entry = entry(kv, value_size_max=value_limit)
+        found.value, found.value_base64 = shown.value, shown.value_base64
+        found.truncated, found.session = shown.truncated, shown.session
     return found
 
 

@@ -15,10 +15,10 @@ from coordinator.http_framework.paging import HasNext, Limit, Next, position_of,
 from coordinator.http_framework.selection import Search, finds
 from coordinator.http_framework.values import Id, session_of, shorten, shown, signature
 from coordinator.node.interface import Node
+from coordinator.node.serving.failures import unwrap
 from coordinator.serving.client_sessions import list_sessions
 from coordinator.state.commands import Range
 from coordinator.state.model import Access, KeyValue, session_id, signed_id
-from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.lock_keys import NATIVE_ROOTS, Interface, Kind
@@ -173,8 +173,7 @@ class LockReader:
                 continue
             # Read the lock's keys again in a single read, because the holders can be determined only from all keys at
             # one revision.
-            found = node.state.range(read)
-            assert isinstance(found, RangeResult)
+            found = unwrap(node.state.range(read))
             reply.incomplete |= found.more
             places = [] if found.more else list(lock_queues.places(queues[path], found.kvs))
             if not places:
@@ -228,8 +227,7 @@ class LockReader:
             after, more = b"", True
             while more:
                 read = Range(with_prefix(root), limit=BATCH, keys_only=True, start_after=after)
-                page = self._system.state.range(read)
-                assert isinstance(page, RangeResult)
+                page = unwrap(self._system.state.range(read))
                 more = page.more
                 for kv in page.kvs:
                     after = kv.key

@@ -24,7 +24,7 @@ from coordinator.http_framework.values import (
     entry,
     session_of,
 )
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.node.serving.requests import (
     check_key_size,
     check_operation_count,
@@ -221,8 +221,7 @@ class Transactions:
         else:
             await call.read()
             revision, result = node.state.revision, node.state.evaluate(txn)
-        if isinstance(result, results.Failure):
-            raise error_of(result)
+        result = unwrap(result)
         assert isinstance(result, results.TxnResult)
         if not writes(txn):
             check_reply(limits, result)
