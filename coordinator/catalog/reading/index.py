@@ -7,6 +7,7 @@ a service may list *proxies*, such as load balancers, which callers use in place
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from operator import attrgetter
 from time import monotonic
 from typing import get_args
 
@@ -158,7 +159,7 @@ class Index:
 
     def last_change(self, names: Iterable[str]) -> int:
         """See `Catalog.last_change`."""
-        return max((self._services[name].revision for name in names), default=0)
+        return max(map(attrgetter("revision"), map(self._services.__getitem__, names)), default=0)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address, given as 4 or 16 bytes, in order of registration."""

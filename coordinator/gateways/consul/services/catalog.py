@@ -10,6 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from coordinator.catalog.instances import Instance
+from coordinator.catalog.reading.groups import Group
 from coordinator.catalog.reading.listing import SLICE_INSTANCES
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.blocking import Pieces
@@ -96,10 +97,12 @@ class Catalog:
             return parts()
 
         def render(listing: Listing) -> object:
-            if selective:
-                return Pieces(_merged(selected(listing)), (b"{", b"}"))
-            groups = Directory(call.catalog, self._system).services()
-            return Pieces(_merged(group.derived(_tags_of) for group in groups), (b"{", b"}"))
+            parts = (
+                selected(listing)
+                if selective
+                else _kept_tags(Directory(call.catalog, self._system).services())
+            )
+            return Pieces(_merged(parts), (b"{", b"}"))
 
         return await query(call, self._system, find, render)
 
@@ -267,6 +270,17 @@ def _tags_of(instances: Sequence[Instance]) -> Tags:
     for instance in kinds.values():
         found.setdefault(replies.name_of(instance), {}).update(dict.fromkeys(instance.tags))
     return {name: [*tags] for name, tags in found.items()}
+
+
+def _kept_tags(groups: Iterable[Group]) -> Iterator[Tags]:
+    """Yields the tags of these services, for about a slice of instances at a time."""
+    tags, size = Tags(), 0
+    for group in groups:
+        tags |= group.derived(_tags_of)
+        if (size := size + len(group)) >= SLICE_INSTANCES:
+            yield tags
+            tags, size = {}, 0
+    yield tags
 
 
 def _merged(parts: Iterable[Tags]) -> Iterator[bytes]:
