@@ -156,6 +156,17 @@ async def test_a_cached_page_follows_secrets_and_the_author_of_a_drain(stage):
             ) and f'"state_author":"{author}"' in page
 
 
+async def test_a_cached_node_follows_the_rights_of_its_records_author(stage):
+    for folder in ("a/", f"{NODES}/"):
+        await stage.toggle("bob", folder, Access.READ_WRITE)
+    node = {"Node": "host", "Address": "10.0.0.1", "Service": {"Service": "a"}}
+    await stage.ask("bob", "/v1/catalog/register", "PUT", node | {"NodeMeta": {"by": "bob"}})
+    await stage.write(Put(b"/services/b/instances/1", b'{"address": "host", "port": 1}'))
+    assert "bob" not in await stage.compare("root", "/v1/catalog/nodes?")
+    await stage.toggle("bob", "b/", Access.READ_WRITE)
+    assert "bob" in await stage.compare("root", "/v1/catalog/nodes?")
+
+
 @pytest.mark.parametrize("user", ["root", "ann"])
 async def test_a_change_costs_no_work_for_other_services_and_machines(stage, monkeypatch, user):
     async def register(service, n):
