@@ -170,7 +170,5 @@ class Identifier:
 def token_of(call: Call) -> str | None:
     """Returns the token that a call carries, or None."""
     metadata = call.metadata
-    for key in TOKEN_KEYS:
-        if token := metadata.get(key):
-            return token.removeprefix("Bearer ")
-    return None
+    token = metadata.get(TOKEN_KEYS[0]) or metadata.get(TOKEN_KEYS[1])
+    return token.removeprefix("Bearer ") if token else None

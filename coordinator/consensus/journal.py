@@ -45,6 +45,7 @@ from coordinator.consensus.segments import (
     segment_name,
 )
 from coordinator.errors import FatalError
+from coordinator_common.slotted import Slotted
 
 _FIRST_SEGMENT = segment_name(1)
 _RECORD = struct.Struct("<BQQI")
@@ -138,7 +139,7 @@ class _Segment(NamedTuple):
     size: int
 
 
-class Journal:
+class Journal(metaclass=Slotted):
     """The log in memory, and how much of it is on disk.
 
     Each change of the journal gets a sequence number, called its mark. `mark` is the number of the newest change, and

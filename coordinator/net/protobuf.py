@@ -37,6 +37,8 @@ def varint_field(number: int, value: int) -> bytes:
 def field(number: int, content: bytes) -> bytes:
     """Encodes a protobuf field that holds bytes or a message."""
     tag, length = number << 3 | _LENGTH_DELIMITED, len(content)
+    if tag < 0x80 <= length < 1 << 14:
+        return _pack_three(tag, length & 0x7F | 0x80, length >> 7) + content
     return (_pack_two(tag, length) if tag | length < 0x80 else field_head(number, length)) + content
 
 

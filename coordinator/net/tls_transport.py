@@ -10,7 +10,7 @@ import contextlib
 import socket
 import ssl
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, cast
 
 from coordinator.certificates.admission import continue_handshake
@@ -36,6 +36,10 @@ def _describe_peer(tls: ssl.SSLObject) -> object:
             _descriptions.clear()
         _descriptions[certificate] = tls.getpeercert()
     return _descriptions[certificate]
+
+
+def _in_pieces(data: bytes | bytearray | memoryview) -> Iterator[bytes | bytearray | memoryview]:
+    return (data[start : start + PIECE_BYTES] for start in range(0, len(data), PIECE_BYTES))
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
@@ -144,7 +148,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         except ssl.SSLError:
             self.abort()
             return
-        if self.is_closing():
+        if self._close_timer is not None:
             if self._ended:
                 self._tcp.close()
             return
@@ -158,13 +162,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.close()
 
     def _decrypt(self, data: bytes) -> bytes:
-        incoming, read, pieces = self._incoming, self._tls.read, list[bytes]()
-        for start in range(0, len(data) or 1, PIECE_BYTES):
-            incoming.write(data[start : start + PIECE_BYTES])
+        incoming = self._incoming
+        pieces: list[bytes] = []
+        for part in (data,) if len(data) <= PIECE_BYTES else _in_pieces(data):
+            incoming.write(part)
             try:
                 # Each call returns a whole record, and OpenSSL does not read ahead.
                 while incoming.pending:
-                    if not (piece := read(RECORD_BYTES_MAX)):
+                    if not (piece := self._tls.read(RECORD_BYTES_MAX)):
                         self._ended = True
                         return b"".join(pieces)
                     pieces.append(piece)
@@ -211,12 +216,12 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     # --- the transport of the application's protocol --------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if self.is_closing():
+        if not data or self.is_closing():
             return
         records = []
         try:
-            for start in range(0, len(data), PIECE_BYTES):
-                self._tls.write(data[start : start + PIECE_BYTES])
+            for piece in (data,) if len(data) <= PIECE_BYTES else _in_pieces(data):
+                self._tls.write(piece)
                 records.append(self._outgoing.read())
         except ssl.SSLError:
             self.abort()

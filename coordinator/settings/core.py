@@ -1,6 +1,7 @@
 """The settings of a node's core. Gateways and features declare their settings in their own folders."""
 
 from dataclasses import dataclass, field, replace
+lazy import asyncio
 
 from coordinator.errors import ConfigError
 from coordinator.naming import NAME_PATTERN, NAME_RULE, reachable
@@ -437,8 +438,6 @@ class Timing(Section):
 
     def deadline(self) -> float:
         """Returns the default deadline for a request that begins now, on the event loop's clock."""
-        import asyncio  # Imported late, so that `coordinator --help` starts quickly.
-
         return asyncio.get_running_loop().time() + self.request_timeout_ms_default / 1000
 
     def check(self, settings: Settings) -> None:

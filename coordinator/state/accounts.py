@@ -240,6 +240,10 @@ class Rights:
         ranges = self._writable if need.access is Access.WRITE else self._readable
         return ranges.cover(need.low, need.high)
 
+    def may_read(self, key: bytes) -> bool:
+        """Returns whether the user may read a key."""
+        return self.root or self._readable.have(key)
+
     def ranges(self, access: Access) -> list[tuple[bytes, bytes | None]]:
         """Returns the ranges of keys to which the user has READ or WRITE access, ascending.
 

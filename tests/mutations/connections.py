@@ -127,8 +127,8 @@ MUTATIONS = [
     of_http2(
         "requests-read-together-obey-the-limit-of-streams",
         "server",
-        "room = self._limits.streams_max - len(self._streams)",
-        "room = self._limits.streams_max",
+        "room := self._limits.streams_max - len(self._streams)",
+        "room := self._limits.streams_max",
         "server",
     ),
     of_http2(
@@ -155,8 +155,8 @@ MUTATIONS = [
     of_http2(
         "bodies-read-together-return-to-the-window",
         "server",
-        "        self._return_to_window(size)\n",
-        "",
+        "self._receive_window.pass_through(size)",
+        "0",
         "server",
     ),
     of_http2(

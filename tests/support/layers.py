@@ -58,16 +58,16 @@ PACKAGES = {
     ),
     "consensus.engine": allow(
         "errors thresholds settings.core consensus metrics.measures work.freed_memory",
-        "msgspec structlog pysyncobj",
+        "msgspec structlog pysyncobj coordinator_common.slotted",
     ),
     "consensus": allow(
         "errors settings.core certificates net.listening",
-        "msgspec structlog xxhash coordinator_common.snapshot_format",
+        "msgspec structlog xxhash coordinator_common.snapshot_format coordinator_common.slotted",
     ),
     "node": allow(
         "errors thresholds settings.core metrics.measures naming shares state consensus.disk "
         "consensus.interface work",
-        "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
+        "intervaltree msgspec structlog coordinator_common.diagnosis.facts coordinator_common.slotted "
         "coordinator_common.diagnosis.troubles coordinator_common.key_ttl coordinator_common.session_marks "
         "coordinator_common.lock_keys coordinator_common.refusals coordinator_common.diagnosis.client_certificates",
     ),
@@ -136,7 +136,7 @@ PACKAGES = {
     "net.grpc.front": allow(
         "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.acceptor "
         "net.batches net.dead_peers net.progress shares.connections shares.fairness work",
-        "coordinator_common.http2 google grpc_health prometheus_client structlog",
+        "coordinator_common.http2 coordinator_common.slotted google grpc_health prometheus_client structlog",
     ),
     "net.grpc": allow(
         "errors settings.core net.rpc net.encryption",
@@ -452,7 +452,8 @@ CLIENT_PACKAGES = {
     "coordinator_common.command_hints": allow("", "click"),
     "coordinator_common.empty_arguments": allow("coordinator_common.pickling", "click"),
     "coordinator_common.http2": allow(
-        "coordinator_common.http2 coordinator_common.pickling", "hpack msgspec"
+        "coordinator_common.http2 coordinator_common.pickling coordinator_common.slotted",
+        "hpack msgspec",
     ),
     "_model.values": allow("", "msgspec"),
     "openfeature": allow(LIBRARY, "openfeature"),

@@ -3,7 +3,7 @@
 `server` and `client` add how streams begin and end. Section numbers refer to RFC 9113, unless another RFC is named.
 """
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import Callable
 
@@ -67,6 +67,7 @@ from coordinator_common.http2.frames import (
 from coordinator_common.http2.header_compression import TABLE_SIZE_ZERO
 from coordinator_common.http2.headers import BlockReader
 from coordinator_common.http2.limits import Counters, FloodLimits, Http2Limits
+from coordinator_common.slotted import Slotted
 
 JOINED_SIZE_BYTES_MAX = 4_096
 """Payloads up to this size are copied into one buffer with their frame headers. Larger ones are not copied."""
@@ -139,7 +140,7 @@ class ClosedStreams:
         self._ids.pop(stream_id, None)
 
 
-class Connection(ABC):
+class Connection(metaclass=Slotted):
     """One end of one connection; use `ServerConnection` or `ClientConnection`.
 
     Call `begin`, pass received bytes to `receive`, handle the events, and write the result of `output` whenever

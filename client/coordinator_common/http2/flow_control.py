@@ -50,6 +50,12 @@ class ReceiveWindow:
         if self._withheld:
             self._withhold()
 
+    def pass_through(self, size: int) -> int:
+        """Counts bytes that fit into the window, and are read at once. Returns the increment that is due, or 0."""
+        self.available -= size
+        self.returnable += size
+        return self.take_increment() if self.returnable >= self.available else 0
+
     def _withhold(self) -> None:
         withheld = max(0, self.unread - self._unread_max)
         self.returnable += self._withheld - withheld

@@ -18,7 +18,27 @@ _TYPE_AND_FLAGS = bytes((HEADERS, END_HEADERS))
 _PING_WORD, _WINDOW_UPDATE_WORD = 8 << 8 | PING, 4 << 8 | WINDOW_UPDATE
 """The length and the type with which these frames begin, if they are well-formed."""
 _NO_INCREMENT = (b"\0\0\0\0", b"\x80\0\0\0")
-_unpack_frame_header = FRAME_HEADER.unpack_from
+_pack_frame_header, _unpack_frame_header = FRAME_HEADER.pack, FRAME_HEADER.unpack_from
+
+type Found = tuple[list[bytes], list[bytes], bytes]
+"""The header blocks and the bodies of requests, and all other bytes."""
+
+
+def find_sole(data: bytes, stream_id: int) -> Found | None:
+    """Returns what `find` would, but quicker, if `data` is one request and nothing else; otherwise None."""
+    if not FRAME_HEADER_SIZE_BYTES < len(data) <= FRAME_SIZE_BYTES_MAX or data[3] != HEADERS:
+        return None
+    word, flags, own_id = _unpack_frame_header(data)
+    end = FRAME_HEADER_SIZE_BYTES + (word >> 8)
+    start = end + FRAME_HEADER_SIZE_BYTES
+    body = data[start:]
+    if (
+        flags == END_HEADERS
+        and own_id == stream_id <= STREAM_ID_MAX
+        and data[end:start] == _pack_frame_header(len(body) << 8 | DATA, END_STREAM, stream_id)
+    ):
+        return [data[FRAME_HEADER_SIZE_BYTES:end]], [body], b""
+    return None
 
 
 def may_hold(data: bytes, count: int) -> bool:
@@ -26,7 +46,7 @@ def may_hold(data: bytes, count: int) -> bool:
     return data.count(_TYPE_AND_FLAGS, 0, count * FRAME_SIZE_BYTES_MAX) >= count
 
 
-def find(data: bytes, first_id: int, count_max: int) -> tuple[list[bytes], list[bytes], bytes]:
+def find(data: bytes, first_id: int, count_max: int) -> Found:
     """Returns the header blocks and the bodies of the requests with which `data` begins, and all other bytes.
 
     Each request is a HEADERS frame and a DATA frame, without padding or priority. The streams are consecutive from

@@ -42,6 +42,7 @@ from coordinator.consensus.snapshots import Snapshot
 from coordinator.consensus.transport import Transport
 from coordinator.errors import MemberRemoved
 from coordinator.metrics.measures import Measures
+from coordinator_common.slotted import Slotted
 
 ANSWER_TURNS = 3
 """The number of event loop turns that the leader needs after a commit to send its replies to clients.
@@ -53,7 +54,7 @@ replies go first.
 _log = logging.getLogger(__name__)
 
 
-class Replica:
+class Replica(metaclass=Slotted):
     """Implements `core.CoreCallbacks`. A replica exists for as long as the data folder is open."""
 
     def __init__(

@@ -125,13 +125,16 @@ class Barriers:
 
     def _waiting(self, reads: list[_Read]) -> list[_Read]:
         """Returns the reads that are still waiting; ends those that are refused, or whose deadline has passed."""
-        now = self._loop.time()
-        late = [read for read in reads if read.deadline <= now]
-        self._refuse(late, "NO_LEADER", "no majority confirmed the read before the deadline")
+        now, waiting = self._loop.time(), []
         for read in reads:
-            if (error := self._refusal(read.deadline)) is not None:
+            if read.deadline <= now:
+                message = "no majority confirmed the read before the deadline"
+                self._refuse([read], "NO_LEADER", message)
+            elif (error := self._refusal(read.deadline)) is not None:
                 self._refuse([read], error.reason, error.message)
-        return [read for read in reads if not read.future.done()]
+            elif not read.future.done():
+                waiting.append(read)
+        return waiting
 
     def _refuse(self, reads: list[_Read], reason: str, message: str) -> None:
         for read in reads:

@@ -78,6 +78,25 @@ def test_requests_come_as_one_event(order) -> None:
     assert check_together([OPENING, data, requests(*[INDEXED] * 4, first_id=7, order=order)]) == 7
 
 
+def test_a_request_that_fills_a_read_comes_as_one_event() -> None:
+    pieces = [head(1, INDEXING) + body(1), head(3, INDEXED) + body(3, b""), head(5) + body(5)]
+    assert check_together([OPENING, *pieces]) == 3
+
+
+def test_a_sole_request_is_read_like_single_frames_whichever_bit_is_wrong() -> None:
+    data = head(1) + body(1)
+    for bit in range(8 * len(data)):
+        check_together([OPENING, (int.from_bytes(data) ^ 1 << bit).to_bytes(len(data))])
+    for other in *(data[:size] for size in range(len(data))), data + b"\0":
+        assert check_together([OPENING, other]) == 0
+
+
+def test_a_sole_request_beyond_the_limit_of_streams_is_refused() -> None:
+    ids = range(1, 2 * LIMITS.streams_max, 2)
+    pieces = [OPENING, *map(head, ids), head(ids[-1] + 2) + body(ids[-1] + 2)]
+    assert check_together(pieces) == 0
+
+
 def test_too_few_requests_come_one_by_one() -> None:
     assert check_together([OPENING, requests(BLOCK, BLOCK) + head(5)]) == 0
 

@@ -1,5 +1,6 @@
 """Headers of calls: methods, timeouts, metadata, and refusals."""
 
+import itertools
 from typing import Any
 
 import pytest
@@ -140,3 +141,32 @@ def test_metadata_excludes_headers_of_the_protocol() -> None:
         [*((k.encode(), v.encode()) for k, v in call_fields("/x")), (b"l", b"\xe4")], ROUTES
     )
     assert odd.metadata["l"] == "ä"
+
+
+CHANGES = [
+    ("grpc-timeout", "2S"),
+    ("grpc-timeout", "0S"),
+    ("grpc-timeout", "soon"),
+    ("grpc-encoding", "deflate"),
+    ("token", "another"),
+    (":path", "/test.Service/Talk"),
+    (":path", "/test.Service/Unknown"),
+    ("x-bin", "not base64"),
+]
+
+
+def test_the_headers_of_the_call_before_never_change_the_result() -> None:
+    def parsed(found: RequestHeaders) -> object:
+        if found.refusal:
+            return found.refusal.block
+        return (found.route, found.timeout_s, found.window_bits, found.metadata)
+
+    usual = dict(call_fields("/test.Service/Echo", ()))
+    usual |= {"grpc-timeout": "1S", "grpc-encoding": "gzip", "token": "own", "x-bin": ""}
+    variants = [
+        [(name.encode(), value.encode()) for name, value in (usual | dict(changes)).items()]
+        for changes in ((), *itertools.combinations_with_replacement(CHANGES, 2))
+    ]
+    fresh = [(fields, RequestHeaders(fields, ROUTES)) for fields in variants]
+    for (_, before), (fields, expected) in itertools.product(fresh, fresh):
+        assert parsed(RequestHeaders(fields, ROUTES, before)) == parsed(expected)
