@@ -27,6 +27,12 @@ Within these bounds, a new run ends where a cached run begins, so that adding ke
 _KVS = kv_pb2.RangeResponse.DESCRIPTOR.fields_by_name["kvs"].number
 _COLUMNS = kv_pb2.RangeResponse.DESCRIPTOR.fields_by_name["columns"].number
 
+EncodeRun = Callable[[tuple[KeyValue, ...]], bytes]
+
+
+def _as_columns(run: tuple[KeyValue, ...]) -> bytes:
+    return field(_COLUMNS, key_columns(run).SerializeToString())
+
 
 class EncodedKeyCache:
     """A size-limited cache of the protobuf encodings of recently read key-value pairs.
@@ -39,7 +45,9 @@ class EncodedKeyCache:
     is dropped.
     """
 
-    def __init__(self, size_bytes_max: int) -> None:
+    def __init__(self, size_bytes_max: int, encode_run: EncodeRun = _as_columns) -> None:
+        """`encode_run` encodes the runs of `encode_columns`, for an API with another format."""
+        self._encode_run = encode_run
         self._half_bytes_max = size_bytes_max // 2
         self._new: dict[int, tuple[Any, bytes]] = {}
         """The recently used entries.
@@ -96,7 +104,7 @@ class EncodedKeyCache:
         entry = self._old.get(identity)
         if entry is None or entry[0] != kvs[place : place + len(entry[0])]:
             run = kvs[place : self._end_of_run(kvs, place)]
-            entry = (run, field(_COLUMNS, key_columns(run).SerializeToString()))
+            entry = (run, self._encode_run(run))
         size = len(entry[1]) + ENTRY_OVERHEAD_BYTES + REFERENCE_BYTES * len(entry[0])
         self._keep(identity, entry, size)
         return entry

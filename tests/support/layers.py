@@ -167,7 +167,7 @@ PACKAGES = {
         "aiohttp msgspec structlog re2 coordinator_common.budget coordinator_common.session_marks",
     ),
     "gateways.etcd": allow(
-        "metrics.measures net.batches net.protobuf net.http access metrics.families "
+        "api.encoded_keys metrics.measures net.batches net.protobuf net.http access metrics.families "
         f"state.digest state.frozen_state {GATEWAY}",
         "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash "
         "coordinator_common.diagnosis.facts",

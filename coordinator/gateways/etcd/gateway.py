@@ -2,6 +2,8 @@
 
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
+from coordinator.api.encoded_keys import EncodedKeyCache
+from coordinator.gateways.etcd import ranges
 from coordinator.gateways.etcd.auth import AuthService
 from coordinator.gateways.etcd.cluster import ClusterService
 from coordinator.gateways.etcd.election import ElectionService
@@ -51,6 +53,7 @@ class EtcdGateway:
         self._encrypted = encrypted
         self._interceptor = Interceptor(node)
         self.whole_ranges = WholeRanges(node, self._interceptor.has_served)
+        self._encodings = EncodedKeyCache(ranges.ENCODINGS_SIZE_BYTES_MAX, ranges.encode_keys)
         self.handled = self._interceptor.handled
 
     def services(self, node: UserNode) -> tuple[Service, ...]:
@@ -58,7 +61,7 @@ class EtcdGateway:
         return tuple(
             self._interceptor.wrap(service.service())
             for service in (
-                KVService(node.for_mirrors(), self.whole_ranges),
+                KVService(node.for_mirrors(), self.whole_ranges, self._encodings),
                 WatchService(node),
                 LeaseService(node),
                 ClusterService(node, encrypted=self._encrypted),

@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Iterable
 from heapq import merge
 
+from coordinator.api.encoded_keys import EncodedKeyCache
 from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.render import range_response
 from coordinator.node.interface import Node
@@ -23,6 +24,7 @@ from coordinator.work.steps import TimeSlicer
 
 PAGE_SIZE_BYTES = 256 * 1024
 PAGE_KEYS = 1_000
+ENCODINGS_SIZE_BYTES_MAX = 4 << 20
 RUN_KEYS = 10_000
 """The maximum number of keys that are sorted without yielding to other tasks."""
 ATTEMPTS = 3
@@ -199,7 +201,14 @@ def is_large(result: RangeResult) -> bool:
     return len(result.kvs) > PAGE_KEYS or size_of_all(result.kvs) > PAGE_SIZE_BYTES
 
 
-async def encode(result: RangeResult, slicer: TimeSlicer) -> list[bytes]:
+def encode_keys(kvs: tuple[KeyValue, ...]) -> bytes:
+    """Returns keys as an encoded part of the reply."""
+    return range_response(RangeResult(kvs)).SerializeToString()
+
+
+async def encode(
+    result: RangeResult, slicer: TimeSlicer, cache: EncodedKeyCache | None = None
+) -> list[bytes]:
     """Returns the keys of a result as encoded parts of the reply. Yields to other tasks between pages."""
     parts = []
     for start in range(0, len(result.kvs), PAGE_KEYS):
@@ -208,7 +217,7 @@ async def encode(result: RangeResult, slicer: TimeSlicer) -> list[bytes]:
             if slicer.due:
                 await slicer.pause()
             page = tuple(take(iter(left), PAGE_SIZE_BYTES))
-            parts.append(range_response(RangeResult(page)).SerializeToString())
+            parts.append(b"".join(cache.encode_columns(page)) if cache else encode_keys(page))
             left = left[len(page) :]
     return parts
 

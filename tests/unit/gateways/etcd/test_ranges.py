@@ -2,10 +2,12 @@
 
 import asyncio
 import dataclasses
+import random
 from typing import Any
 
 import pytest
 
+from coordinator.api.encoded_keys import EncodedKeyCache
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd import convert, ranges
 from coordinator.gateways.etcd.errors import EtcdError
@@ -173,7 +175,9 @@ async def test_a_stream_ends_if_its_client_does_not_read(
     timing = dataclasses.replace(etcd.node.timing, client_stall_ms=10)
     monkeypatch.setattr(etcd.node, "timing", timing)
     with pytest.raises(RequestError, match="the client took no piece of the range"):
-        await KVService(etcd.node, etcd.gateway.whole_ranges).range_stream(Stalled())
+        await KVService(etcd.node, etcd.gateway.whole_ranges, EncodedKeyCache(0)).range_stream(
+            Stalled()
+        )
 
 
 async def fill_beyond_a_reply(etcd: Etcd) -> list[bytes]:
@@ -205,3 +209,14 @@ async def test_only_the_returned_keys_count_for_the_size_of_a_reply(small_etcd: 
     assert keys(await small_etcd.range(b"a", b"b", keys_only=True, **newest)) == names[::-1]
     code, text = await small_etcd.refused(small_etcd.range(b"a", b"b", **newest))
     assert code == "RESOURCE_EXHAUSTED" and "etcd_reply_size_bytes_max" in text
+
+
+async def test_cached_encodings_equal_fresh_ones_amid_random_changes():
+    chance, cache, kvs = random.Random(1), EncodedKeyCache(20_000, ranges.encode_keys), {}
+    for revision in range(1, 400):
+        key = b"%03d" % chance.randrange(300)
+        kvs[key] = KeyValue(key, b"%d" % revision, 1, revision, 1, 0)
+        kvs.pop(b"%03d" % chance.randrange(900), None)
+        found = tuple(kvs[key] for key in sorted(kvs))[chance.choice((0, 0, 5)) :]
+        parts = await ranges.encode(RangeResult(found), TimeSlicer(""), cache)
+        assert b"".join(parts) == ranges.encode_keys(found)
