@@ -29,11 +29,10 @@ from coordinator.gateways.etcd.pb import kv_pb2 as pb
 H2LOAD = "h2load"
 CONNECTIONS = 4
 WARM_UP_S = 1.5
-CONNECT_S = 0.3
-"""With more than `CONNECTIONS`, the rate leaves out this first time, in which the handshakes happen.
-
-h2load's own `--warm-up-time` is not used, because h2load never ends if a handshake outlasts it.
-"""
+CONNECT_S = (0.3, 1.5, 8.0)
+"""With more than `CONNECTIONS`, h2load runs so much longer for the handshakes, in its first and in further attempts."""
+END_S_MAX = 3.0
+"""The time that h2load gets to end. It would call for ever on a connection whose handshake has outlasted the run."""
 ECHO_SERVER = Path(__file__).parent / "echo_server.py"
 GO_CALLERS = Path(__file__).parent / "go_callers.go"
 ECHO_PATH = "coordinator.bench.Echo/Call"
@@ -56,6 +55,13 @@ LOOPS: dict[str, tuple[int, Callable[[EtcdClient], Step]]] = {
     "unary local get, 64 callers": (64, local_gets),
 }
 """Number of callers and their operation, for each row that uses `grpc.aio`."""
+
+
+_UNITS_S = {"us": 1e-6, "ms": 1e-3, "s": 1.0}
+
+
+class SlowHandshakes(RuntimeError):
+    """h2load's connections were not all open in time."""
 
 
 @dataclass(frozen=True)
@@ -145,6 +151,24 @@ async def blast_once(
     `read_write_count` returns the number of writes to `KEY`. `token` is the user's token, or empty for calls without a
     login.
     """
+    attempt = partial(_blast, system, read_write_count, endpoint, blast, seconds, token)
+    for connect_s in CONNECT_S[:-1]:
+        try:
+            return await attempt(connect_s)
+        except SlowHandshakes as error:
+            print(f"    {system.name}: {error}, so this turn is repeated", flush=True)
+    return await attempt(CONNECT_S[-1])
+
+
+async def _blast(
+    system: System,
+    read_write_count: Callable[[], Awaitable[int]],
+    endpoint: str,
+    blast: Blast,
+    seconds: float,
+    token: str,
+    connect_s: float,
+) -> Sample:
     program = await asyncio.to_thread(_go_program) if blast.go else None
     before_count = await read_write_count()
     before = cpu_s(system.processes)
@@ -153,7 +177,7 @@ async def blast_once(
     if program is None:
         url = f"{scheme}://{endpoint}/{path}"
         done, length = await blast_with(
-            url, blast.request, blast.callers, seconds, token, blast.connections
+            url, blast.request, blast.callers, seconds, token, blast.connections, connect_s
         )
     else:
         done, length = await _call_from_go(program, system, endpoint, blast, seconds, token)
@@ -208,10 +232,11 @@ async def blast_with(
     seconds: float,
     token: str = "",
     connections: int = CONNECTIONS,
+    connect_s: float = CONNECT_S[0],
 ) -> tuple[int, float]:
     """Runs h2load; returns the number of calls and their time at the steady rate. Raises RuntimeError if one fails."""
     length_s: float = max(1, round(seconds))
-    lead_s = CONNECT_S if connections > CONNECTIONS else 0
+    lead_s = connect_s if connections > CONNECTIONS else 0
     with tempfile.TemporaryDirectory() as folder:
         body, log = Path(folder) / "request", Path(folder) / "log"
         body.write_bytes(b"\0" + len(request).to_bytes(4, "big") + request)
@@ -226,7 +251,13 @@ async def blast_with(
         child = await asyncio.create_subprocess_exec(
             *words, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
         )
-        told = (await child.communicate())[0].decode()
+        try:
+            async with asyncio.timeout(length_s + lead_s + END_S_MAX):
+                told = (await child.communicate())[0].decode()
+        except TimeoutError:
+            child.kill()
+            await child.wait()
+            raise SlowHandshakes("h2load did not end") from None
         calls = log.read_text().splitlines() if log.exists() else []
     done = _figure(r"(\d+) succeeded", told)
     if done == 0 or _figure(r"(\d+) failed", told) or _figure(r"(\d+) errored", told):
@@ -234,16 +265,20 @@ async def blast_with(
     # h2load counts a gRPC error as a success, but the response of an error contains no message.
     if _figure(r"\((\d+)\) data", told) < done * PREFIX_BYTES:
         raise RuntimeError(f"some responses contain no message:\n{told}")
-    if lead_s:
-        # Each line begins with the time at which the call was sent, in microseconds.
-        sent_s = sorted(int(line.split()[0]) / 1e6 for line in calls)
-        steady_s = [time_s for time_s in sent_s if time_s >= sent_s[0] + lead_s]
-        if len(steady_s) <= callers:
-            raise RuntimeError(
-                f"hardly a call followed the handshakes; is the machine busy?\n{told}"
-            )
-        length_s = done * (steady_s[-1] - steady_s[0]) / len(steady_s)
-    return done, length_s
+    return done, done / _steady_rate(calls, told, length_s) if lead_s else length_s
+
+
+def _steady_rate(calls: list[str], told: str, length_s: float) -> float:
+    """Returns the calls per second after the last handshake, from h2load's log and output."""
+    found = re.search(r"time for connect: +([\d.]+)(\w+) +([\d.]+)(\w+)", told)
+    assert found, told
+    first_s, last_s = (float(found[i]) * _UNITS_S[found[i + 1]] for i in (1, 3))
+    # Each line begins with the time at which the call was sent, in microseconds.
+    sent_s = sorted(int(line.split()[0]) / 1e6 for line in calls)
+    connected_s = sent_s[0] + last_s - first_s
+    if sent_s[-1] - connected_s < length_s / 2:
+        raise SlowHandshakes(f"the last handshake took {last_s:.1f} s")
+    return sum(time_s >= connected_s for time_s in sent_s) / (sent_s[-1] - connected_s)
 
 
 def _figure(pattern: str, told: str) -> int:
