@@ -29,9 +29,11 @@ from coordinator.gateways.etcd.pb import kv_pb2 as pb
 H2LOAD = "h2load"
 CONNECTIONS = 4
 WARM_UP_S = 1.5
-CONNECT_S = (0.3, 1.5, 8.0)
-"""With more than `CONNECTIONS`, h2load runs so much longer for the handshakes, in its first and in further attempts."""
-END_S_MAX = 3.0
+CONNECT_S, CONNECT_S_MAX = 0.4, 30.0
+"""With more than `CONNECTIONS`, h2load runs so much longer for the handshakes. The time doubles until it suffices."""
+_connect_s: dict[str, float] = {}
+"""The time for handshakes that each endpoint has needed so far."""
+END_S_MAX = 1.5
 """The time that h2load gets to end. It would call for ever on a connection whose handshake has outlasted the run."""
 ECHO_SERVER = Path(__file__).parent / "echo_server.py"
 GO_CALLERS = Path(__file__).parent / "go_callers.go"
@@ -151,13 +153,17 @@ async def blast_once(
     `read_write_count` returns the number of writes to `KEY`. `token` is the user's token, or empty for calls without a
     login.
     """
-    attempt = partial(_blast, system, read_write_count, endpoint, blast, seconds, token)
-    for connect_s in CONNECT_S[:-1]:
+    while True:
+        connect_s = _connect_s.get(endpoint, CONNECT_S)
         try:
-            return await attempt(connect_s)
+            return await _blast(
+                system, read_write_count, endpoint, blast, seconds, token, connect_s
+            )
         except SlowHandshakes as error:
+            if connect_s > CONNECT_S_MAX / 2:
+                raise
+            _connect_s[endpoint] = 2 * connect_s
             print(f"    {system.name}: {error}, so this turn is repeated", flush=True)
-    return await attempt(CONNECT_S[-1])
 
 
 async def _blast(
@@ -232,7 +238,7 @@ async def blast_with(
     seconds: float,
     token: str = "",
     connections: int = CONNECTIONS,
-    connect_s: float = CONNECT_S[0],
+    connect_s: float = CONNECT_S,
 ) -> tuple[int, float]:
     """Runs h2load; returns the number of calls and their time at the steady rate. Raises RuntimeError if one fails."""
     length_s: float = max(1, round(seconds))

@@ -57,7 +57,7 @@ def _parser() -> StudyParser:
         type=int,
         help="turns of each side at a row; by default 5, or fewer if it is slow",
     )
-    add("--turn-ms", type=float, default=12.0, help="the CPU time of a turn")
+    add("--turn-ms", type=float, default=10.0, help="the CPU time of a turn")
     add("--json", metavar="FILE", help="also write all turns to FILE")
     return parser
 

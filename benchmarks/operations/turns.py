@@ -17,7 +17,7 @@ from benchmarks.operations import servers
 from benchmarks.operations.groups import Group
 from benchmarks.operations.messages import NEXT, TURN, Cost, Failure, Job, Ready, Shape
 
-SLOW_TURNS = ((0.6, 1), (0.1, 3))
+SLOW_TURNS = ((0.25, 1), (0.04, 3))
 """Rows whose turn takes more than so many seconds get at most so many turns, unless more are asked for."""
 TURNS = 5
 
