@@ -20,7 +20,7 @@ from coordinator_common.command_help import GroupByTask
 from coordinator_common.command_hints import GroupWithHints
 from coordinator_common.empty_arguments import Guarded, MayBeEmpty
 from coordinator_common.printing import visible
-from coordinator_common.quick_imports import quick_imports
+from coordinator_common.quick_imports import drop_annotations, quick_imports
 from coordinator_common.standard_streams import drop_output, open_missing
 
 # grpcio reads this variable when it is imported. Its own log messages would only repeat our errors.
@@ -38,6 +38,18 @@ UNUSED_EXTRAS = ("colorama", "cryptography", "greenlet", "rich")
 """Optional packages that PySyncObj and structlog would import for features that a node does not use.
 
 A node with TLS may still import cryptography later.
+"""
+_CORE = (
+    "access api audit catalog certificates consensus metrics net node serving shares state ways_out"
+)
+UNANNOTATED = (
+    *("aiohttp.", "attr.", "hpack.", "multidict.", "prometheus_client.", "structlog.", "yarl."),
+    *(f"coordinator.{each}." for each in _CORE.split()),
+    "coordinator_common.http2.",
+)
+"""The packages whose functions lose their annotations in a node, which saves about 5 MiB.
+
+They must hold no HTTP endpoints and no jobs for worker processes, because the annotations of those are read.
 """
 
 COMMANDS = {
@@ -175,6 +187,8 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     # Imported late, because it takes long, and errors in the settings should appear at once.
     with quick_imports(without=UNUSED_EXTRAS):
         from coordinator.server import logs
+
+        drop_annotations(UNANNOTATED)
     logs.configure(settings.log_level, settings.log_format)
     try:
         if force_new_cluster:
@@ -199,6 +213,7 @@ def _run(settings: Settings) -> None:
         import_aiohttp_without_authorities()
         from coordinator.server.server import serve
 
+        drop_annotations(UNANNOTATED)
         for gateway in GATEWAYS:
             if gateway.is_on(settings):
                 gateway.load()

@@ -4,8 +4,9 @@ import gc
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from types import FunctionType
 
-__all__ = ["quick_imports"]
+__all__ = ["drop_annotations", "quick_imports"]
 
 
 @contextmanager
@@ -29,3 +30,13 @@ def quick_imports(without: Iterable[str] = ()) -> Iterator[None]:
         gc.enable()
         for name in hidden:
             del sys.modules[name]
+
+
+def drop_annotations(prefixes: tuple[str, ...]) -> None:
+    """Frees the annotations of the functions that the current block of `quick_imports` has loaded from some modules.
+
+    Python keeps them as a second function, with code of its own. Later imports reuse the memory.
+    """
+    for each in gc.get_objects():
+        if type(each) is FunctionType and (each.__module__ or "").startswith(prefixes):
+            each.__annotate__ = None
