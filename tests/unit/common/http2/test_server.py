@@ -39,6 +39,7 @@ from tests.unit.common.http2.together import (
     body,
     check_together,
     frame,
+    frames_of,
     head,
     interleaved,
 )
@@ -174,6 +175,24 @@ def test_the_window_of_the_connection_is_enforced() -> None:
 def test_bodies_return_to_the_window_by_themselves() -> None:
     pieces = [requests(*[BLOCK] * 3, first_id=n, content=bytes(4_000)) for n in range(1, 120, 6)]
     assert check_together([OPENING + window_update(0, 1 << 20), *pieces]) == 60
+
+
+def test_a_client_of_sole_requests_never_runs_out_of_window() -> None:
+    connection, window = (
+        Observed(Http2Limits(connection_window_bytes=WINDOW_DEFAULT)),
+        WINDOW_DEFAULT,
+    )
+    connection.receive(OPENING, 0)
+    for stream_id in range(1, 100, 2):
+        window -= 4_000
+        assert window >= 0
+        (event,) = connection.receive_together(
+            head(stream_id) + body(stream_id, bytes(4_000)), 0, COUNT_MIN
+        )
+        assert isinstance(event, Requests)
+        for kind, _, raw in frames_of(b"".join(connection.output())):
+            window += int.from_bytes(raw[-4:]) if kind == WINDOW_UPDATE else 0
+    assert window <= WINDOW_DEFAULT
 
 
 def test_malformed_requests_are_paid_for_at_their_time() -> None:
