@@ -266,6 +266,8 @@ async def blast_with(
             raise SlowHandshakes("h2load did not end") from None
         calls = log.read_text().splitlines() if log.exists() else []
     done = _figure(r"(\d+) succeeded", told)
+    if lead_s and done == 0 and not _figure(r"(\d+) failed", told):
+        raise SlowHandshakes("no call was answered")
     if done == 0 or _figure(r"(\d+) failed", told) or _figure(r"(\d+) errored", told):
         raise RuntimeError(f"calls of h2load failed:\n{told}")
     # h2load counts a gRPC error as a success, but the response of an error contains no message.
