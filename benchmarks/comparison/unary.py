@@ -273,20 +273,20 @@ async def blast_with(
     # h2load counts a gRPC error as a success, but the response of an error contains no message.
     if _figure(r"\((\d+)\) data", told) < done * PREFIX_BYTES:
         raise RuntimeError(f"some responses contain no message:\n{told}")
-    return done, done / _steady_rate(calls, told, length_s) if lead_s else length_s
+    return done, done / _steady_rate(calls, told, length_s, lead_s) if lead_s else length_s
 
 
-def _steady_rate(calls: list[str], told: str, length_s: float) -> float:
+def _steady_rate(calls: list[str], told: str, length_s: float, lead_s: float) -> float:
     """Returns the calls per second after the last handshake, from h2load's log and output."""
-    found = re.search(r"time for connect: +([\d.]+)(\w+) +([\d.]+)(\w+)", told)
+    found = re.search(r"time for connect: +\S+ +([\d.]+)(\w+)", told)
     assert found, told
-    first_s, last_s = (float(found[i]) * _UNITS_S[found[i + 1]] for i in (1, 3))
+    connected_s = float(found[1]) * _UNITS_S[found[2]]
     # Each line begins with the time at which the call was sent, in microseconds.
     sent_s = sorted(int(line.split()[0]) / 1e6 for line in calls)
-    connected_s = sent_s[0] + last_s - first_s
-    if sent_s[-1] - connected_s < length_s / 2:
-        raise SlowHandshakes(f"the last handshake took {last_s:.1f} s")
-    return sum(time_s >= connected_s for time_s in sent_s) / (sent_s[-1] - connected_s)
+    steady_s = min(lead_s + length_s - connected_s, sent_s[-1] - sent_s[0])
+    if steady_s < length_s / 2:
+        raise SlowHandshakes(f"the last handshake took {connected_s:.1f} s")
+    return sum(time_s > sent_s[-1] - steady_s for time_s in sent_s) / steady_s
 
 
 def _figure(pattern: str, told: str) -> int:
