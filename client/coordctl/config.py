@@ -14,7 +14,7 @@ from coordctl.config_effect import report_effect, undo_command, wait_option
 from coordctl.config_files.layout import profile_in
 from coordctl.config_files.stored import SCHEMAS, read_entries
 from coordctl.edits import put_keeping_session
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordctl.options import EXIT_FAILED, options, print_error, warn
 from coordctl.readable import read_readable
 from coordinator_client import (
     Client,
@@ -113,7 +113,6 @@ def _read(client: Client, application: str) -> tuple[KeyValue, ...]:
 
 @config.command("list")
 @click.argument("application", type=arguments.text, required=False)
-@shared_options
 def list_documents(application: str | None) -> None:
     """Lists configuration documents. With APPLICATION, lists only that application's documents.
 
@@ -171,7 +170,6 @@ def list_documents(application: str | None) -> None:
     "are then included.",
 )
 @secrets.show_secrets_option
-@shared_options
 def show(
     application: str, profile: tuple[str, ...], label: str, early: bool, platform: str
 ) -> None:
@@ -209,7 +207,6 @@ def show(
 
 @config.command(short_help="Lists programs that can't use their configuration, and why.")
 @click.argument("application", type=arguments.text)
-@shared_options
 def faults(application: str) -> None:
     """Lists the programs of APPLICATION that have reported a configuration error.
 
@@ -305,7 +302,6 @@ _format_option = click.option(
 @label_option
 @_format_option
 @wait_option
-@shared_options
 def put(
     application: str, file: BinaryIO, profile: str, label: str, format: str | None, wait: bool
 ) -> None:
@@ -353,7 +349,6 @@ def _find_document(client: Client, application: str, profile: str, label: str) -
 @profile_option
 @label_option
 @click.option("--delete", is_flag=True, help="Remove the document's schema.")
-@shared_options
 def schema(application: str, file: BinaryIO | None, profile: str, label: str, delete: bool) -> None:
     """Sets the JSON Schema of a configuration document. All later versions of the document are validated against it."""
     if (file is None) != delete:
@@ -395,7 +390,6 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
 )
 @wait_option
 @secrets.show_secrets_option
-@shared_options
 def rollout(
     application: str,
     file: BinaryIO | None,

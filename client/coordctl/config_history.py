@@ -14,7 +14,7 @@ from coordctl.config_effect import (
     undo_command,
     wait_option,
 )
-from coordctl.options import options, shared_options, warn
+from coordctl.options import options, warn
 from coordinator_client import (
     Client,
     Delete,
@@ -106,7 +106,6 @@ def _event(version: KeyVersion) -> Event:
 @click.command(short_help="Prints the change history of an application's configuration.")
 @click.argument("application", type=arguments.text)
 @secrets.show_secrets_option
-@shared_options
 def history(application: str) -> None:
     """Prints the changes to an application's configuration, newest first, with their authors, times and messages."""
     with options().connect() as client:
@@ -149,7 +148,6 @@ def _event_json(event: Event) -> output.Json:
 @click.argument("after", type=arguments.number, default=0)
 @_document_option
 @secrets.show_secrets_option
-@shared_options
 def diff(application: str, before: int, after: int, document: bytes | None) -> None:
     """Prints how an application's configuration differs between the revisions BEFORE and AFTER.
 
@@ -199,7 +197,6 @@ class _Rollback(click.Command):
 @_document_option
 @click.option("--dry-run", is_flag=True, help="Change nothing, and print what would change.")
 @wait_option
-@shared_options
 def rollback(
     application: str, revision: int, document: bytes | None, dry_run: bool, wait: bool
 ) -> None:

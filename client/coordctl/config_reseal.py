@@ -18,7 +18,7 @@ from coordctl import arguments, output
 from coordctl.config import check_unchanged
 from coordctl.config_effect import report_effect, undo_command, wait_option
 from coordctl.config_sealing import key_path, usable_keys
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordctl.options import EXIT_FAILED, options, print_error, warn
 from coordctl.passwords import read_password
 from coordinator_client import InvalidArgument, Key, KeyValue, PermissionDenied, Put
 from coordinator_common.configuration.documents import read_properties
@@ -100,7 +100,6 @@ class _Outcome(NamedTuple):
 )
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @wait_option
-@shared_options
 def reseal(
     application: str,
     public_key: Path,

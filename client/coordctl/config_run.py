@@ -13,7 +13,7 @@ import click
 from coordctl import arguments
 from coordctl.config import label_option, mention_unknown_profiles, profiles_of, profiles_option
 from coordctl.config_sealing import key_path, usable_keys
-from coordctl.options import options, shared_options, warn
+from coordctl.options import options, warn
 from coordctl.processes import environment
 from coordctl.processes.command_line import RunsChild
 from coordinator_client import InvalidArgument
@@ -48,7 +48,6 @@ lazy from coordinator_common.configuration.sealing import KeyFile
 )
 @profiles_option
 @label_option
-@shared_options
 def run(
     name: str,
     command: tuple[str, ...],

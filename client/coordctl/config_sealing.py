@@ -17,7 +17,7 @@ lazy from cryptography.hazmat.primitives.asymmetric import rsa
 lazy from cryptography.hazmat.primitives.serialization import pkcs12
 
 from coordctl import arguments
-from coordctl.options import options, shared_options, warn
+from coordctl.options import options, warn
 from coordinator_client import InvalidArgument
 from coordinator_common.configuration.sealed import InvalidKey, is_sealed
 from coordinator_common.configuration.text import InvalidDocument, decode
@@ -117,7 +117,6 @@ def _piped_secret() -> str:
 
 @click.command(short_help="Creates a pair of keys for sealed values.")
 @click.argument("name", type=key_path)
-@shared_options
 def keygen(name: Path) -> None:
     """Creates a pair of keys for sealed values (docs/guides/secrets.md). It needs no cluster, and overwrites no file.
 

@@ -20,7 +20,7 @@ from coordctl.config_effect import (
 )
 from coordctl.config_sealing import key_path, sealed_assignment
 from coordctl.edits import ATTEMPTS_MAX, report_session
-from coordctl.options import connection_words, options, shared_options, warn
+from coordctl.options import connection_words, options, warn
 from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, PermissionDenied, Put
 from coordinator_common.configuration import review
 from coordinator_common.configuration.editing.edits import CannotEdit, Edit
@@ -66,7 +66,6 @@ from coordinator_common.printing import visible
 @click.option("--public-key", type=key_path, metavar="FILE", help="The key for --sealed.")
 @wait_option
 @secrets.show_secrets_option
-@shared_options
 def set_properties(
     application: str,
     assignments: tuple[str, ...],

@@ -17,7 +17,6 @@ from coordctl.options import (
     StandardError,
     options,
     print_error,
-    shared_options,
 )
 from coordctl.processes.child import Child, require_unix
 from coordctl.processes.command_line import RunsChild
@@ -196,7 +195,6 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     help="If the instance can't be registered now, fail instead of starting COMMAND.",
 )
 @click.argument("command", type=MayBeEmpty(), nargs=-1, metavar="[-- COMMAND…]")
-@shared_options
 def register(
     name: str,
     address: str,
@@ -347,7 +345,6 @@ def show_registered(instance: Instance) -> None:
     "--count", type=click.IntRange(min=1), help="With --watch, exit after this many changes."
 )
 @secrets.show_secrets_option
-@shared_options
 def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
@@ -618,7 +615,6 @@ _off = click.option(
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
 @_note
 @_off
-@shared_options
 def drain(service: str, instance: str, note: str, off: bool) -> None:
     """Marks INSTANCE of SERVICE as draining.
 
@@ -635,7 +631,6 @@ def drain(service: str, instance: str, note: str, off: bool) -> None:
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
 @_note
 @_off
-@shared_options
 def maintenance(service: str, instance: str, note: str, off: bool) -> None:
     """Puts INSTANCE of SERVICE into maintenance mode. It gets no calls until --off, also after a restart.
 
@@ -650,7 +645,6 @@ def maintenance(service: str, instance: str, note: str, off: bool) -> None:
 @click.command()
 @click.argument("service", type=arguments.text, shell_complete=completion.services)
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
-@shared_options
 def deregister(service: str, instance: str) -> None:
     """Removes INSTANCE of SERVICE from the registry.
 
@@ -667,7 +661,6 @@ def deregister(service: str, instance: str) -> None:
 
 @click.command()
 @click.argument("service", type=arguments.text)
-@shared_options
 def dismiss(service: str) -> None:
     """Clears the alert that SERVICE has lost all its instances. Exits with 3 if there is no such alert.
 
@@ -726,7 +719,6 @@ def remark_on(state: InstanceState, status: str, *, off: bool, lasting: bool) ->
 @click.option(
     "--off", is_flag=True, help="Remove all proxies, so that lookups return the instances again."
 )
-@shared_options
 def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
     """Directs a service's clients to proxy addresses.
 

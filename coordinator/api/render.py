@@ -3,6 +3,7 @@
 import struct
 from collections.abc import Sequence
 from functools import lru_cache
+from typing import cast
 
 from coordinator.net.protobuf import EncodedMessage, PartlyEncoded, field, varint_field
 from coordinator.node.interface import Node
@@ -183,7 +184,7 @@ def event(
     else:
         message.type = common_pb2.Event.DELETE
         message.kv.key, message.kv.mod_revision = event.key, revision
-        message.cause = int(event.cause)  # type: ignore[assignment]
+        message.cause = cast("common_pb2.Cause", int(event.cause))
     return message
 
 

@@ -42,7 +42,6 @@ from coordctl.options import (
     EXIT_USAGE,
     options,
     print_error,
-    shared_options,
     warn,
 )
 from coordctl.readable import report_partial
@@ -209,7 +208,6 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
 @_dry_run
 @wait_option
 @secrets.show_secrets_option
-@shared_options
 def push(
     directory: Path,
     prune: bool,
@@ -616,7 +614,6 @@ def _edited_files(
 @label_option
 @_exclude
 @_dry_run
-@shared_options
 def pull(
     directory: Path,
     prune: bool,
