@@ -8,7 +8,6 @@ take longer than all other work on the headers.
 """
 
 from collections.abc import Iterable
-from functools import lru_cache
 
 from hpack import HPACKDecodingError
 from hpack.huffman_table import decode_huffman
@@ -27,11 +26,6 @@ A longer integer is an error (RFC 7541, section 5.1).
 """
 STATIC_TABLE: tuple[Field, ...] = tuple(HeaderTable.STATIC_TABLE)
 STATIC_LENGTH = len(STATIC_TABLE)
-_FIRST_DYNAMIC = 0x80 | STATIC_LENGTH + 1
-"""The octet that stands for the newest entry of the dynamic table."""
-SHORT_BYTES = 8
-"""Huffman-coded strings up to this size are remembered, because a client's timeouts take few distinct values."""
-_decode_short = lru_cache(maxsize=1024)(decode_huffman)
 
 
 def _broken(reason: str) -> ConnectionFailure:
@@ -90,15 +84,11 @@ class Decoder:
 
     def _decode(self, block: bytes) -> list[Field]:
         fields: list[Field] = []
-        room, entries = self._list_max, self._entries
+        room = self._list_max
         position, size = self._read_updates(block)
         while position < size:
             octet = block[position]
-            if _FIRST_DYNAMIC <= octet < 0xFF and octet - _FIRST_DYNAMIC < len(entries):
-                # Most fields take this shortcut.
-                field = entries[_FIRST_DYNAMIC - 1 - octet]
-                position += 1
-            elif octet & 0x80:
+            if octet & 0x80:
                 index = octet & 0x7F
                 position += 1
                 if index == 0x7F:
@@ -177,9 +167,7 @@ class Decoder:
         if end > len(block):
             raise _broken("truncated string")
         string = block[position:end]
-        if octet & 0x80:
-            string = _decode_short(string) if length <= SHORT_BYTES else decode_huffman(string)
-        return string, end
+        return (decode_huffman(string) if octet & 0x80 else string), end
 
     def _insert(self, field: Field) -> None:
         size = FIELD_OVERHEAD_BYTES + len(field[0]) + len(field[1])
