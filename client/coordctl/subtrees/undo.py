@@ -15,7 +15,7 @@ from coordctl.subtrees.mover import Change, Mover, Result
 from coordctl.subtrees.plan import Plan, spooling
 from coordctl.subtrees.report import Report
 from coordctl.subtrees.sources import Cluster
-from coordctl.wide_prefixes import Cut, yes_option
+from coordctl.wide_prefixes import Cut, confirm, yes_option
 from coordinator_client import Client, errors
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.configuration.keys import ROOT, place_of
@@ -38,7 +38,7 @@ HINTED_REVISIONS_MAX = 20
     type=arguments.key,
     default=b"",
     shell_complete=completion.keys,
-    help="Undo only the changes of keys that start with this prefix.",
+    help="Undo only the changes of keys that start with this prefix. Needs --yes if keys may have been moved there.",
 )
 @click.option("--dry-run", is_flag=True, help="Change nothing, and print what would change.")
 @yes_option
@@ -82,8 +82,9 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool, yes: bool) ->
         if empty == ascending or (empty and not prefix):
             which = f" that starts with {output.key(prefix)}" if prefix else ""
             raise errors.NotFound(f"revision {empty[0]} has changed no key{which}")
-        if not yes:
+        if prefix and not yes:
             reversal.cut.confirm()
+            reversal.confirm_half_moves(ascending)
         reversal.fill_plan()
         plan.check()
         reversal.name_later_revisions(revisions)
@@ -205,8 +206,6 @@ class _Reversal:
                 for each in page.keys:
                     self.cut.note(each.key)
                 self._read_page(page, revision)
-            if self._prefix and writes and not partial:
-                self._warn_of_deletes_outside(revision)
         except errors.FutureRevision:
             raise errors.NotFound(f"there is no revision {revision} yet") from None
         if partial:
@@ -217,17 +216,23 @@ class _Reversal:
             )
         return found or partial
 
-    def _warn_of_deletes_outside(self, revision: int) -> None:
-        for page in self._cluster.changes(revision):
-            gone = (each.key for each in page.keys if each.deleted and not each.exists)
-            key = next((key for key in gone if not key.startswith(self._prefix)), None)
-            if key or page.partial:
-                what = f"deleted {output.key(key)}" if key else "changed keys that you may not read"
-                self._report.tell(
-                    f"warning: outside of the prefix, revision {revision} has also {what}; "
-                    "if it was a move, only an undo without --prefix brings the old keys back"
+    def confirm_half_moves(self, revisions: list[int]) -> None:
+        """Asks for confirmation if a value that the undo removes may have been moved from outside of the prefix."""
+        written = {digest for (digest,) in self._sql("SELECT digest FROM written")}
+        for revision in revisions if written and not self._partial else ():
+            for page in self._cluster.changes(revision):
+                gone = {each.key for each in page.keys if each.deleted and not each.exists}
+                outside = sorted(key for key in gone if not key.startswith(self._prefix))
+                moved = (
+                    output.key(item.key)
+                    for item in self._cluster.read(outside, revision - 1)
+                    if item.value is not None and sha256(item.value).digest() in written
                 )
-                return
+                if what := next(moved, "keys that you may not read" * page.partial):
+                    return confirm(
+                        f"revision {revision} may have moved {what} into the prefix, and the only copy would be lost",
+                        "Undo it without --prefix, or add --yes if it was no move.",
+                    )
 
     def _read_page(self, page: pb.ListChangesResponse, revision: int) -> None:
         keys: dict[bytes, _Key] = {}
