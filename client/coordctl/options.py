@@ -224,6 +224,8 @@ class Options:
         asks = may_ask and password is None and sys.stdin is not None and sys.stdin.isatty()
         if user and asks and not has_password(endpoints, user):
             password = read_password(None, f"Password of {user}")
+        if self.tls is None and Tls.from_environment():  # The chosen context has no TLS.
+            endpoints = tuple(f"http://{each}" for each in endpoints)
         client = connect(
             endpoints,
             timeout_s=self.timeout_s,

@@ -4,7 +4,8 @@ They are apart from `certificates/`, which reads the files, so that a program wi
 """
 
 import os
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Self
 
@@ -17,6 +18,7 @@ VARIABLES = {
     "server_name": "COORDINATOR_SERVER_NAME",
 }
 """The environment variables for the fields of `Tls`."""
+_LOOPBACK = re.compile(r"(localhost|127(\.\d+){3}|\[::1\]):\d+")
 
 
 @dataclass(frozen=True)
@@ -58,3 +60,8 @@ def ignored_variables() -> str:
     return names and (
         f". A client with explicit endpoints ignores {names}, unless you also pass `tls=Tls.from_environment()`"
     )
+
+
+def is_needed_for(addresses: Iterable[str]) -> bool:
+    """Returns whether the environment asks for TLS, and one of the addresses may be of another machine."""
+    return bool(Tls.from_environment()) and not all(map(_LOOPBACK.fullmatch, addresses))

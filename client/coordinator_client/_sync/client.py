@@ -37,7 +37,7 @@ from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.credentials import Credentials, find_credentials
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 from coordinator_common import lazy, session_marks, validation
-from coordinator_common.tls_settings import Tls
+from coordinator_common.tls_settings import Tls, is_needed_for
 
 if TYPE_CHECKING:
     from coordinator_client._model import cached_keys, channel_messages, records
@@ -764,8 +764,8 @@ def connect(
     """Returns a client of the cluster at `endpoints`.
 
     `endpoints` is one host:port, several separated by commas, or a sequence of them. An endpoint may begin with
-    `http://`, which changes nothing. If an endpoint begins with `https://`, `tls` defaults to `Tls()` for all
-    endpoints.
+    `http://`, which lets the environment's password or token be sent without the environment's TLS. If an endpoint
+    begins with `https://`, `tls` defaults to `Tls()` for all endpoints.
 
     Without `endpoints`, the client finds the cluster as `coordctl` does. A context is a named set of connection
     settings (endpoints, certificates and user), saved with `coordctl context`. The client uses the first of these that
@@ -812,20 +812,28 @@ def connect(
     numbered = validation.flag(numbered_writes, "numbered_writes")
     # The default is `...`, not None. A program that passes `os.environ.get(…)` passes None if the variable is unset,
     # and that mistake must not silently connect the program to the default cluster.
+    inherits = endpoints is not ... and (tls, password, token, token_file) == (None,) * 4
     if endpoints is ...:
         with lazy.importing():
             from coordinator_common.contexts import find_target
         target = find_target()
         endpoints, tls = target.endpoints, target.tls if tls is None else tls
         user = target.user if (user, token, token_file) == (None, None, None) else user
+    addresses = calls.parse_urls(endpoints)[0]
     credentials = find_credentials(
-        calls.parse_urls(endpoints)[0],
+        addresses,
         user,
         password,
         token=token,
         token_file=token_file,
         has_certificate=isinstance(tls, Tls) and tls.cert_file is not None,
     )
+    secret = inherits and (credentials.password or credentials.token)
+    if secret and "://" not in "".join(endpoints) and is_needed_for(addresses):
+        raise errors.InvalidArgument(
+            "the environment has certificates, but its password or token would be sent without TLS: pass "
+            "`tls=Tls.from_environment()`, or begin the endpoints with http:// if that cluster has no TLS"
+        )
     return Client(
         endpoints,
         timeout_s,

@@ -568,3 +568,14 @@ def test_an_unusable_token_is_refused_and_not_shown(given: dict) -> None:
     with pytest.raises(InvalidArgument, match="token") as refused:
         coordinator_client.connect(NOWHERE, **given)
     assert "hush" not in str(refused.value)
+
+
+@pytest.mark.parametrize("secret", [{"TOKEN": "t"}, {"USER": "ann", "PASSWORD": "p"}])
+def test_the_environments_secret_is_not_sent_without_its_tls(monkeypatch, secret) -> None:
+    for name, value in (secret | {"CACERT": "ca.pem"}).items():
+        monkeypatch.setenv(f"COORDINATOR_{name}", value)
+    monkeypatch.setattr("coordinator_client._async.client.Client", lambda *_: "client")
+    with pytest.raises(InvalidArgument, match=r"tls=Tls.from_environment"):
+        aio.connect("localhost:1,node.invalid:1")
+    assert aio.connect("localhost:1,127.0.0.2:1,[::1]:1") and aio.connect("https://node.invalid:1")
+    assert aio.connect("node.invalid:1", token="its own") and aio.connect("http://node.invalid:1")
