@@ -269,7 +269,8 @@ def save(file: str) -> None:
             why = f"can't write {file}: {error.strerror}"
             fail(why if file else "FILE is empty: name the file to write, such as backup.snap")
     options().printer.result(
-        dataclasses.asdict(saved),
+        dataclasses.asdict(saved)
+        | {"cluster_id": str(saved.cluster_id), "member_id": str(saved.member_id)},
         f"saved {saved.path}  revision {saved.revision}  index {saved.index}  term {saved.term}  "
         f"{size_text(saved.size_bytes)}  blake2b {saved.checksum}",
     )

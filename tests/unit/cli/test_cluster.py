@@ -111,6 +111,7 @@ def test_progress_goes_to_standard_error_and_the_result_to_output(coordctl: Coor
     assert done.stderr.splitlines() == ["1 MiB of 3 MiB, 33 %", "3 MiB of 3 MiB, 100 %"]
     shown: Any = coordctl.json("snapshot", "save", "f")
     assert (shown["path"], shown["revision"], shown["checksum"]) == ("f", 7, "ab")
+    assert shown["cluster_id"].isdecimal() and shown["member_id"].isdecimal()
 
 
 def test_errors_have_a_message_and_an_exit_code(coordctl: Coordctl) -> None:
