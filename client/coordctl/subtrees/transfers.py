@@ -25,6 +25,9 @@ from coordinator_client import Delete, errors
 from coordinator_common.configuration.keys import is_migration
 from coordinator_common.configuration.rollouts import NEXT
 from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.flags import table as flags
+from coordinator_common.flags.evaluation import read_flag
+from coordinator_common.flags.faults import Fault
 from coordinator_common.purposes import Keys, missing_right
 from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import Kind, copy_of, kind_of, row_of
@@ -166,7 +169,7 @@ class Transfer:
         report.finish()
 
     def _admits(self, item: Item, *, moves: bool = False) -> bool:
-        """Returns False, and reports the key, if it would get a configuration document that may not be stored."""
+        """Returns False, and reports the key, if it would get a document or a flag that may not be stored."""
         if item.is_folder:
             return True
         key, value, origin = item.key, item.value or b"", self._origin_of(item.key)
@@ -178,16 +181,22 @@ class Transfer:
             self.report.fail(key, "it is left out with its document")
             return False
         try:
-            if is_migration(b"" if self.target.prefix else origin, key):
+            # A key that keeps its name may be another product's, unless it looks like a definition.
+            if key.startswith(flags.PREFIX) and (origin != key or value.lstrip()[:1] == b"{"):
+                read_flag(flags.name_of(key), value)
+            elif is_migration(b"" if self.target.prefix else origin, key):
                 check_migrated(key, value)
             else:
                 deletes = [Delete(origin)] if moves and self._is_local else []
                 check_documents(self.cluster.client, {key: value}, deletes, {key: origin})
-        except InvalidDocument as error:
+        except (InvalidDocument, Fault) as error:
             if self._stays_as_it_is(item):
                 return True
             self._left_out.add(key)
-            self.report.fail(key, f"this configuration is left out: {error.reason}")
+            if isinstance(error, Fault):
+                self.report.fail(key, f"this flag is left out: {error}")
+            else:
+                self.report.fail(key, f"this configuration is left out: {error.reason}")
             return False
         return True
 

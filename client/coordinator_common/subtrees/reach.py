@@ -50,7 +50,7 @@ class Coverage:
             overlap = prefix.startswith(stated) or stated.startswith(prefix)
             return max(prefix, stated, key=len) if overlap else None
         if common is None:
-            return None if self.is_foreign or prefix in EVERYTHING else prefix
+            return None
         selected = selected or common
         if stated is not None and common.startswith(stated):
             covered, vague = max(prefix, stated, key=len), renamed

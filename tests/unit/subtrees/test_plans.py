@@ -425,3 +425,16 @@ async def test_a_denial_advises_the_folder_of_all_keys_and_no_wider_one(here):
     ):
         done = await here.ctl(*words.split(), stdin=export(*keys), user="ann", code=1)
         assert f"ROLE {grant}`" in done.stderr and done.stderr.count("ROLE") == 1
+
+
+async def test_no_copy_stores_a_flag_that_programs_cannot_read(here):
+    flag = b'{"variants": {"on": true, "off": false}, "defaultVariant": "on", "state": "ENABLED"}'
+    await here.put("/good", value=flag)
+    await here.put("/junk")
+    await here.ctl("cp", "/good", "/flags/good")
+    for command in "cp", "mv":
+        assert "flag is left out" in (await here.ctl(command, "/junk", "/flags/f", code=1)).stderr
+    await here.ctl("import", "-", stdin=b'{"key": "/flags/f", "value": "{}"}\n{"total": 1}', code=1)
+    # Another product's keys may have this prefix.
+    await here.ctl("import", "-", stdin=b'{"key": "/flags/own", "value": "1"}\n{"total": 1}')
+    assert [*here.keys()] == ["/flags/good", "/flags/own", "/good", "/junk"]

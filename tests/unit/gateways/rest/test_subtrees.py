@@ -232,3 +232,10 @@ async def test_json_bodies_may_be_saved_in_any_way(rest):
         assert (await rest.ask("POST", "/copy", body)).status == 200
     for body in (b'{"from": "/a",\r\n"to": "/\xe9"}', b'{"from": "/a",\r"to" "/b"}'):
         assert "line 2" in (await rest.ask("POST", "/copy", body)).json["error"]
+
+
+async def test_a_file_without_keys_empties_only_a_prefix_that_it_states(rest):
+    await write(rest, {b"/s/a": b"1"})
+    path = "/import?prefix=/s/&replace=true"
+    assert (await rest.ask("POST", path, b'{"total": 0}')).status == 400
+    assert (await rest.ask("POST", path, b'{"total": 0, "prefix": "/s/"}')).json["deleted"] == 1
