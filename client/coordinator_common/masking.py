@@ -10,6 +10,7 @@ takes linear time: a repetition is bounded, or can't run over the place where th
 
 import json
 import re
+from collections.abc import Container
 from functools import lru_cache
 
 MASK = "••••••••"
@@ -111,6 +112,8 @@ OPENER = _pattern(r"""^(?:"{3}|'{3}|["'{[])""")
 PRIVATE_KEY = _pattern(r"-----BEGIN [A-Z ]{0,30}PRIVATE KEY")
 NO_VALUE = _pattern(r"^(?:[&!]\S+[ \t]*)?(?:#.*)?$|^[{[]$")
 """What follows a name whose value or fields are on the next lines."""
+ALIAS = _pattern(r"^\*([\w-]+)")
+ANCHOR = _pattern(r"(?<!\S)&([\w-]+)")
 
 NOT_A_VALUE = "has a mask in place of a secret: use the real value, which --show-secrets or Show secrets reveals"
 """The end of the message that refuses a value for which `has_mask` is true."""
@@ -231,8 +234,12 @@ def _mask_json(words: str, text: str, depth: int) -> str:
     return JSON_TOKEN.sub(replace, text)
 
 
-def _mask_lines(words: str, text: str) -> str:
-    """Masks YAML, TOML, properties, `.env` and similar formats by their names, line by line."""
+def _mask_lines(words: str, text: str, anchors: Container[str] = ()) -> str:
+    """Masks YAML, TOML, properties, `.env` and similar formats by their names, line by line.
+
+    If secrets are aliases of YAML, a second pass masks their `anchors` too.
+    """
+    aliases = set[str]()
     parents = [(-1, words)]
     """The column and the words of each name that the line is below. The first is the section of TOML."""
     # A secret continues in lines that are indented beyond `block`, up to `closer`, and after a backslash.
@@ -254,8 +261,12 @@ def _mask_lines(words: str, text: str) -> str:
             return line
         start, column = _secret_start(line, parents)
         if start is None:
-            return line
+            anchor = anchors and next((a for a in ANCHOR.finditer(line) if a[1] in anchors), None)
+            if not isinstance(anchor, re.Match):
+                return line
+            start, column = anchor.start(), indent
         value = line[start:].strip()
+        aliases.update(ALIAS.findall(value))
         if value and HARMLESS.search(value):
             return line
         block, continued = column, line.endswith("\\")
@@ -266,7 +277,8 @@ def _mask_lines(words: str, text: str) -> str:
             closer = "" if _closes(closer, value[opener.end() :]) else closer
         return line[:start] + MASK if value else line
 
-    return LINE.sub(replace, text)
+    masked = LINE.sub(replace, text)
+    return _mask_lines(words, text, aliases) if aliases and not anchors else masked
 
 
 def _closes(closer: str, text: str) -> bool:

@@ -95,6 +95,15 @@ class Merged:
                 source = canonical(copy[1])
                 value = None if source in hidden else spelled.get(source)
                 hidden.add(source)
+        # An alias of YAML is the same object as its anchor. Python also shares short values without an alias.
+        secrets = {
+            id(entry.value)
+            for name, entry in self.winners.items()
+            if is_secret(name)
+            and len(text := text_of(entry.value)) > 3
+            and mask(name, text) == MASK
+        }
+        hidden |= {name for name, value in spelled.items() if id(value) in secrets}
 
         def hide(name: str, value: Leaf) -> Leaf:
             text = text_of(value)

@@ -101,3 +101,14 @@ def test_the_dashboard_masks_the_same():
     assert of_names == [is_secret(name) for name in names]
     assert of_texts == [mask(*each) for each in texts]
     assert of_urls == [mask_url(url) for url in urls]
+
+
+def test_a_secret_is_masked_at_its_anchor_but_not_where_a_value_only_equals_it():
+    document = (
+        b"x: &p hunter2\npassword: *p\nuser: postgres\ntoken: postgres\nn: &n 123456\npin: *n"
+    )
+    sources = find_sources(
+        [(b"/config/a/default.yaml", document)], Request(("a",), ("default",), "main")
+    )
+    shown = {name for name, text in Merged(sources).masked().items() if text != MASK}
+    assert shown == {"user"}

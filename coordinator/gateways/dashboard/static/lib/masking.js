@@ -115,10 +115,11 @@ const indentOf = (line) => line.search(/[^ \t]|$/);
 const closes = (closer, text) =>
   text.replaceAll("\\\\", "").replaceAll(`\\${closer}`, "").includes(closer);
 
-function maskLines(words, text) {
+function maskLines(words, text, anchors = new Set()) {
+  const aliases = new Set();
   let parents = [[-1, words]];
   let [block, closer, continued] = [Infinity, "", false];
-  return text.replace(all(rule.LINE), (line) => {
+  const masked = text.replace(all(rule.LINE), (line) => {
     const indent = indentOf(line);
     if (indent === line.length) return line;
     if (closer || continued || indent > block) {
@@ -132,9 +133,15 @@ function maskLines(words, text) {
       parents = [[-1, below(words, section[1])]];
       return line;
     }
-    const [start, column] = secretStart(line, parents);
-    if (start < 0) return line;
+    let [start, column] = secretStart(line, parents);
+    if (start < 0) {
+      const anchor = [...line.matchAll(all(rule.ANCHOR))].find((each) => anchors.has(each[1]));
+      if (!anchor) return line;
+      [start, column] = [anchor.index, indent];
+    }
     const value = line.slice(start).trim();
+    const alias = rule.ALIAS.exec(value);
+    if (alias) aliases.add(alias[1]);
     if (value && rule.HARMLESS.test(value)) return line;
     [block, continued] = [column, line.endsWith("\\")];
     const [opener] = rule.OPENER.exec(value) ?? [];
@@ -145,6 +152,7 @@ function maskLines(words, text) {
     }
     return value ? line.slice(0, start) + MASK : line;
   });
+  return aliases.size && !anchors.size ? maskLines(words, text, aliases) : masked;
 }
 
 function secretStart(line, parents) {

@@ -48,6 +48,10 @@ export const OPENER = /^(?:"{3}|'{3}|["'{[])/;
 export const PRIVATE_KEY = /-----BEGIN [A-Z ]{0,30}PRIVATE KEY/;
 // prettier-ignore
 export const NO_VALUE = /^(?:[&!]\S+[ \t]*)?(?:#.*)?$|^[{[]$/;
+// prettier-ignore
+export const ALIAS = /^\*([\w-]+)/;
+// prettier-ignore
+export const ANCHOR = /(?<!\S)&([\w-]+)/;
 export const SHAPES = [
   /(:\/\/[^\s:\/@"]*:)(?!\$\{[\w.-]+\}@|\d+[\/,;?])(?:(?!:\/\/)[^\s"])+(?=@)/,
   /((?:https?|wss?|nats|rediss?):\/\/)(?!\$\{)[^\s:\/@"?#]+(?=:?@)/,
