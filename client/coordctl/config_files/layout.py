@@ -62,6 +62,9 @@ OTHER_TOOLS = (
 )
 """Files that look like documents, but belong to other tools."""
 
+_REGION = re.compile(
+    r"(?i)(eu|us|uk|ap|emea|apac|asia|europe)([-_]?(north|south|east|west|central|\d).*)?"
+)
 _UNSAFE = re.compile(r'[%/\\:*?"<>|\x00-\x1f\x7f]|^\.|\.(?=schema$)')
 
 
@@ -256,6 +259,8 @@ class _Repository:
             is_beside_profiles = above in parents_of_profiles
             # As `live/pay.yml` beside `dev/pay.yml`, or `Prod/pay.yml`.
             odd = not is_known and ((above, below) in of_profiles or name.lower() in profiles)
+            # As `eu/prod/shop.yml` or `prod/eu/application.yml`.
+            odd |= not is_known and not is_stored and bool(_REGION.fullmatch(name))
             if owner and owner.application == unquote(name):
                 # The folder would be an application, as in `shop/live/application.yml` or `prod-eu/application.yml`.
                 outer = {unquote(each) for each in above} - plain.difference(self._applications)
@@ -364,13 +369,13 @@ class _Repository:
         folder = self._odd_folders.get(path)
         if folder is None or folder in self._profile_folders:
             return ""
-        name, above = shlex.quote(folder), path.parts[: path.parts.index(folder)]
+        name, folders = shlex.quote(folder), path.parts[:-1]
         start = f"the folder {folder} may be a profile"
         if reading.application == unquote(folder):
             return f"{start}: add --known-profile {name} if it is, or --application {name} if it is an application"
         if reading.profile != DEFAULT_PROFILE:
             return ""
-        if outer := [each for each in above if each in self._profile_folders - {DEFAULT_PROFILE}]:
+        if outer := [each for each in folders if each in self._profile_folders - {DEFAULT_PROFILE}]:
             both = f"{outer[-1]}-{folder}"
             return (
                 f"{start}, and a document has only one: move its files to a folder {both} beside {outer[-1]} and add "
