@@ -142,13 +142,24 @@ def enable_auth() -> None:
     with options().connect() as client:
         # Ask first, because the caller may have no user to ask with afterwards.
         hidden = _hidden_from_dns(client)
+        earlier = _earlier_credentials(client)
         client.enable_auth()
     report("authentication is on", enabled=True)
+    if earlier:
+        warn(f"anybody could have made these, and they stay valid: {', '.join(earlier)}")
     if hidden:
         warn(
             f"DNS is in use, and no longer finds {', '.join(hidden)}, unless an agent asks with a token: the user "
             f"{DNS_USER} must exist, and have a role with --discover for each service, or with --discover-all"
         )
+
+
+def _earlier_credentials(client: Client) -> list[str]:
+    with suppress(errors.CoordinatorError):
+        if not client.auth_status().enabled:
+            methods = [each for each in client.roles() if each.startswith("consul-auth-method:")]
+            return [f"token {each.id} of {each.user}" for each in client.api_tokens()] + methods
+    return []
 
 
 def _hidden_from_dns(client: Client) -> list[str]:
@@ -449,9 +460,11 @@ def revoke(name: str, access: str | None, key: str | None, yes: bool, **keys: An
             )
     text = ", ".join(spell(named, layout, typed_services(keys)))
     whole = (each for each in taken if span_of(each) not in spelled_out)
-    lost = warn_of_loss(name, spell_plain(beyond(held, whole)))
     spans = set(map(span_of, removed))
     left = [each for each in held if span_of(each) not in spans] + beyond(held, removed)
+    broken = {*spell(held, layout)} - {*spell(left, layout), *spell(named, layout)}
+    parts = [f"a part of {each}" for each in sorted(broken) if each.startswith("--")]
+    lost = warn_of_loss(name, spell_plain(beyond(held, whole)) + parts)
     if wider := revoked.still_given(left, layout):
         raise errors.CoordinatorError(
             f"{text} is revoked, but {name} still has such access through {', '.join(spell(wider, layout))}: "

@@ -313,3 +313,10 @@ def test_auth_enable_names_the_user_dns_if_dns_is_in_use(
     done = live.run("auth", "enable")
     assert live.node.state.accounts.enabled and ("the user dns" in done.stderr) == warns
     assert ("no longer finds web," in done.stderr) == warns
+
+
+def test_auth_enable_names_the_credentials_that_anybody_could_make(live) -> None:
+    for command in "user add root --no-password", "user grant root root", "token create root":
+        live.run(*command.split())
+    (token,) = live.json("token", "list")["tokens"]
+    assert f"token {token['id']} of root" in live.run("auth", "enable").stderr

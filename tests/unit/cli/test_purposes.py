@@ -239,3 +239,9 @@ def test_the_prefixes_of_the_nodes_count(team: Team, monkeypatch: pytest.MonkeyP
     team.role("grant", "--consul-keys shop/eu")
     assert [each.key for each in team.root.get_role("team").permissions] == [b"/kv/shop/eu/"]
     assert team.role("get") == "--consul-keys shop/eu\n"
+
+
+def test_a_revocation_names_the_purpose_that_it_breaks(team: Team) -> None:
+    team.role("grant", "--run shop --locks other")
+    assert "took away" not in team.role("revoke", "--locks other")
+    assert "took away a part of --run shop" in team.role("revoke", "--locks shop")
