@@ -874,7 +874,8 @@ def _backups(case: _Case) -> _Found:
     known = [vitals.backups for _, vitals in case.reporting]
     if len(known) == len(case.cluster.members) and not any(known):
         advice = (
-            "Set `backup_dir`, unless you run `coordctl snapshot save` on a schedule of your own."
+            "Set `backup_dir`, unless you run `coordctl snapshot save` on a schedule of your own; "
+            "a file of `etcdctl snapshot save` can't be restored."
         )
         yield "info", "", "No member takes scheduled backups.", advice
 
