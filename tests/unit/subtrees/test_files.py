@@ -213,7 +213,9 @@ async def test_http_takes_the_prefix_of_a_file_of_consul_as_coordctl_does(here):
     file = b'[{"key": "shop/db"}]'
     await here.http("/import?prefix=till/", b'[{"key": "till/k"}]', user="ann", status=403)
     await here.http("/import?prefix=shop/", {"key": "shop/k", "value": ""}, user="ann", status=403)
-    await here.http("/import?prefix=shop/&replace=1", b'{"total": 0}', user="ann", status=403)
+    await here.http(
+        "/import?prefix=shop/&replace=1", b'{"total": 0, "prefix": ""}', user="ann", status=403
+    )
     await here.http("/import?prefix=shop/&replace=1", file, user="ann")
     assert [*here.keys()] == ["/consul/shop/db", "/consul/till/k", "shop/k"]
 

@@ -578,4 +578,4 @@ def test_the_environments_secret_is_not_sent_without_its_tls(monkeypatch, secret
     with pytest.raises(InvalidArgument, match=r"tls=Tls.from_environment"):
         aio.connect("localhost:1,node.invalid:1")
     assert aio.connect("localhost:1,127.0.0.2:1,[::1]:1") and aio.connect("https://node.invalid:1")
-    assert aio.connect("node.invalid:1", token="its own") and aio.connect("http://node.invalid:1")
+    assert aio.connect("node.invalid:1", token="own") and aio.connect("http://node.invalid:1")
