@@ -261,8 +261,8 @@ def _mask_lines(words: str, text: str, anchors: Container[str] = ()) -> str:
             return line
         start, column = _secret_start(line, parents)
         if start is None:
-            anchor = anchors and next((a for a in ANCHOR.finditer(line) if a[1] in anchors), None)
-            if not isinstance(anchor, re.Match):
+            named = ANCHOR.finditer(line) if anchors else ()
+            if not (anchor := next((each for each in named if each[1] in anchors), None)):
                 return line
             start, column = anchor.start(), indent
         value = line[start:].strip()

@@ -149,7 +149,7 @@ async def test_the_server_follows_the_table(here, kind):
         assert (b'"key"' in await here.http(f"/export?prefix={name}")) == row.copied
         await write(here, Change(Item(key, b"other")), overwrite=True)
         assert (here.state.get(key).value == b"other") == row.replaced
-        await here.http(f"/import?prefix={name}&replace=1", b'{"total": 0}')
+        await here.http(f"/import?prefix={name}&replace=1", b'{"total": 0, "prefix": ""}')
         assert (here.state.get(key) is None) == row.pruned
         for way in "mv", "http", "undo":
             await here.do(reset)
@@ -196,7 +196,7 @@ async def test_the_znode_of_a_lock_in_use_stays(here):
     await here.znodes(c.CreateZnode(b"/l", b"", OPEN))
     await here.put("/zk/l/lock-0000000000", session=9)
     await write(here, Change(Item(b"/zk/l", b""), delete=True))
-    await here.http("/import?prefix=/zk/&replace=1", b'{"total": 0}')
+    await here.http("/import?prefix=/zk/&replace=1", b'{"total": 0, "prefix": ""}')
     assert await move(here, b"/zk/l", b"/zk/m") is Outcome.REFUSED
 
 
