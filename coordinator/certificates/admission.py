@@ -14,7 +14,6 @@ from functools import lru_cache
 from weakref import WeakSet
 
 from coordinator.certificates.contents import Contents
-from coordinator.certificates.revocation import Revocations
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import AUTHORITIES_MAX, DAY_S
 from coordinator_common.certificates.chains import (
@@ -24,6 +23,7 @@ from coordinator_common.certificates.chains import (
     fault_of,
     fault_of_link,
 )
+from coordinator_common.certificates.revocation import Revocations
 from coordinator_common.certificates.x509 import Certificate, parse
 
 UNKNOWN = "the authority of its resumed session is not known"

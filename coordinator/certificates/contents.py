@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import lru_cache, partial
 from pathlib import Path
 
-from coordinator.certificates.revocation import Revocations, parse_revocations
 from coordinator.certificates.validity import is_signed_by
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.chains import Authorities
 from coordinator_common.certificates.reloading import Certificates, readable_authorities
+from coordinator_common.certificates.revocation import Revocations, readable_revocations
 from coordinator_common.certificates.x509 import Certificate, Purpose, fault_of_pem, parse_pem
 
 SIGNATURES_CACHED_MAX = 256
@@ -40,7 +40,9 @@ class Contents:
         self.authorities_pem, self.revocations = trust or (b"", Revocations())
         if authorities is not None and trust is None:
             self.authorities_pem = read_file(authorities)
-            self.revocations = parse_revocations(self.authorities_pem, authorities)
+            self.revocations, fault = readable_revocations(self.authorities_pem, authorities)
+            if fault:
+                raise ConfigError(fault)
         own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
         trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
         # A certificate that is left out must not make its issuer pass for the node, or its subject for a trust anchor.

@@ -14,7 +14,6 @@ from coordinator.certificates.admission import Admission, Revoked
 from coordinator.certificates.contents import Contents, read_file
 from coordinator.certificates.contexts import check_pair
 from coordinator.certificates.mistakes import ignored_content, wrong_intermediate
-from coordinator.certificates.revocation import readable_revocations
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.certificates.validity import (
     DAY_S,
@@ -25,6 +24,7 @@ from coordinator.certificates.validity import (
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.chains import spell_time
 from coordinator_common.certificates.reloading import Reloads, is_half_written, readable_authorities
+from coordinator_common.certificates.revocation import readable_revocations
 from coordinator_common.certificates.x509 import Purpose, fault_of_pem
 
 log = structlog.get_logger()

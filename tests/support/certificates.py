@@ -67,8 +67,8 @@ class Authority:
 
     def revoke(self, certificate: Path) -> None:
         """Revokes a certificate with `coordinator certs revoke`, and puts the new CRL into the CA file."""
-        from coordinator.certificates.revocation import LIST
         from coordinator.tools.certs.folder import CertificateFolder
+        from coordinator_common.certificates.revocation import LIST
 
         listed = CertificateFolder(self._folder).revoke([certificate], []).read_bytes()
         _replace(self.file, LIST.sub(b"", self.file.read_bytes()) + listed)

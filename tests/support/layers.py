@@ -310,7 +310,7 @@ PACKAGES = {
         "errors naming",
         "cryptography msgspec structlog coordinator_common.files.private coordinator_common.certificates.revoked "
         "coordinator_common.certificates.chains coordinator_common.certificates.reloading "
-        "coordinator_common.certificates.x509 coordinator_common.sign_on",
+        "coordinator_common.certificates.x509 coordinator_common.certificates.revocation coordinator_common.sign_on",
     ),
     "naming": allow("", ""),
     "net.lookups": allow("naming", "coordinator_common.names"),
@@ -439,6 +439,7 @@ CLIENT_PACKAGES = {
         SHARED, "dotenv javaproperties jsonschema_rs msgspec tomlkit yaml"
     ),
     "coordinator_common.configuration.sealing": allow(SHARED, "cryptography"),
+    "coordinator_common.certificates.revocation": allow(SHARED, "cryptography"),
     "coordinator_common.certificates.x509": allow("coordinator_common.lazy", "cryptography"),
     "coordinator_common.diagnosis": allow("coordinator_common.diagnosis", "msgspec"),
     "coordinator_common.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),

@@ -10,7 +10,7 @@ import ssl
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
@@ -22,6 +22,7 @@ from coordinator_common.certificates.reloading import (
     is_half_written,
     readable_authorities,
 )
+from coordinator_common.certificates.revocation import Revocations, readable_revocations
 from coordinator_common.certificates.x509 import load_library, parse_pem
 from coordinator_common.grpc_options import CHANNEL_OPTIONS
 from coordinator_common.logs import log as _log
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     import grpc
 
 __all__ = ["VARIABLES", "Secured", "Tls", "secured"]
+
+_REVOKED_CODE = 23  # OpenSSL's X509_V_ERR_CERT_REVOKED
 
 
 @dataclass(frozen=True)
@@ -193,6 +196,9 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
             raise InvalidArgument(
                 f"there is no certificate in PEM in {os.fspath(tls.ca_file)}"
             ) from None
+        if revocations := readable_revocations(_read(tls.ca_file), Path(tls.ca_file))[0]:
+            context.sslobject_class = _refusing(ssl.SSLObject, revocations)
+            context.sslsocket_class = _refusing(ssl.SSLSocket, revocations)
     if tls.cert_file is not None and tls.key_file is not None:
         try:
             # Without a password argument, OpenSSL would ask for one on the terminal if the key is encrypted.
@@ -203,6 +209,20 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
                 "in PEM and without a password"
             ) from None
     return context
+
+
+def _refusing(base: Any, revocations: Revocations) -> Any:
+    """Returns a subclass of `SSLObject` or `SSLSocket` whose handshake fails if the node's chain is revoked."""
+
+    def do_handshake(self: Any, *arguments: Any) -> None:
+        base.do_handshake(self, *arguments)
+        chain = "".join(map(ssl.DER_cert_to_PEM_cert, self.get_verified_chain()))
+        if any(map(revocations.include, parse_pem(chain.encode()))):
+            error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, "certificate revoked")
+            error.verify_code, error.verify_message = _REVOKED_CODE, error.strerror or ""
+            raise error
+
+    return type(base.__name__, (base,), {"do_handshake": do_handshake})
 
 
 def _trust_public_authorities(context: ssl.SSLContext) -> None:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 lazy from cryptography import x509
 
-from coordinator.certificates.revocation import LIST
 from coordinator.errors import ConfigError
+from coordinator_common.certificates.revocation import LIST
 from coordinator_common.certificates.revoked import identify_pem
 from coordinator_common.files import private
 lazy from coordinator.tools.certs.authority import Authority, Issued

@@ -12,7 +12,6 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from coordinator.certificates.revocation import LIST
 from coordinator.certificates.validity import is_signed_by, label_of
 from coordinator.errors import ConfigError
 from coordinator.tools.certs.authority import create_authority, describe
@@ -28,6 +27,7 @@ from coordinator.tools.certs.folder import (
     read_file,
     write_file,
 )
+from coordinator_common.certificates.revocation import LIST
 from coordinator_common.diagnosis import authorities
 from coordinator_common.diagnosis.facts import Vitals
 from coordinator_common.files import private

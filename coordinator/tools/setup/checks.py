@@ -11,7 +11,6 @@ from pathlib import Path
 
 from cryptography import x509
 
-from coordinator.certificates.revocation import LIST, has_signed
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster, read_remembered
 from coordinator.certificates.validity import is_signed_by
 from coordinator.consensus.encryption import PeerTls
@@ -23,6 +22,7 @@ from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import load
 from coordinator.tools.setup.folders import SETTINGS, SETTINGS_DIR
+from coordinator_common.certificates.revocation import LIST, has_signed
 from coordinator_common.certificates.x509 import parse_pem
 
 AUTHORITIES = ("tls_client_ca_file", "peer_tls_ca_file")

@@ -23,13 +23,13 @@ from grpc.experimental.session_cache import ssl_session_cache_lru  # type: ignor
 
 from coordinator import limit_log
 from coordinator.agent.nodes import Nodes
-from coordinator.certificates import admission, contents, contexts, revocation
+from coordinator.certificates import admission, contents, contexts
 from coordinator.certificates.names import user_in
 from coordinator.certificates.validity import DAY_S, is_signed_by
 from coordinator.consensus.encryption import PeerTls
 from coordinator.net.encryption import Encryption
 from coordinator_client._transport.tls_probe import GREETING
-from coordinator_common.certificates import reloading
+from coordinator_common.certificates import reloading, revocation
 from coordinator_common.certificates import tls as library_tls
 from coordinator_common.certificates.chains import LENGTH_MAX
 from coordinator_common.certificates.tls import Tls, fault_of_own_certificate

@@ -22,10 +22,10 @@ from cryptography.hazmat.primitives import hashes
 
 from coordinator.certificates.admission import Admission, Revoked
 from coordinator.certificates.contents import Contents
-from coordinator.certificates.revocation import Revocations
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.net.encryption import Encryption
 from coordinator_common.certificates.chains import LENGTH_MAX, Authorities, as_sent, fault_of
+from coordinator_common.certificates.revocation import Revocations
 from coordinator_common.certificates.x509 import parse
 from tests.support import odd_certificates as odd
 from tests.support.company import Issued, install

@@ -12,11 +12,11 @@ import pytest
 from click.testing import CliRunner
 from cryptography import x509
 
-from coordinator.certificates.revocation import LIST
 from coordinator.cli import main
 from coordinator.consensus.encryption import PeerTls
 from coordinator.errors import ConfigError
 from coordinator.tools.certs.replacement import Replacement
+from coordinator_common.certificates.revocation import LIST
 from coordinator_common.diagnosis.facts import Certificate, Vitals
 from tests.support.ports import NOWHERE
 

@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from coordinator.certificates.revocation import parse_revocations
 from coordinator.errors import ConfigError
+from coordinator_common.certificates.revocation import readable_revocations
 from coordinator_common.certificates.x509 import parse_pem
 from tests.support.certificates import Authority, needs_openssl
 
@@ -18,7 +18,10 @@ def parsed(certificate):
 
 
 def read_revocations(file):
-    return parse_revocations(file.read_bytes(), file)
+    revocations, fault = readable_revocations(file.read_bytes(), file)
+    if fault:
+        raise ConfigError(fault)
+    return revocations
 
 
 @pytest.fixture

@@ -1,6 +1,10 @@
 """Encrypted connections: the files that are accepted. tests/cluster/test_tls.py has real connections."""
 
+import socket
+import ssl
 import subprocess
+import threading
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -74,3 +78,41 @@ def test_unusable_files_are_refused(tmp_path: Path) -> None:
 def test_grpc_gets_files_without_a_byte_order_mark(tmp_path):
     (tmp_path / "ca.pem").write_bytes(b"\xef\xbb\xbf-----BEGIN")
     assert _read(tmp_path / "ca.pem") == b"-----BEGIN"
+
+
+@pytest.mark.full
+@needs_openssl
+def test_a_node_that_the_ca_file_revokes_is_refused(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    stolen, kept = (authority.issue(name, "127.0.0.1") for name in ("stolen", "kept"))
+    authority.revoke(stolen[0])
+
+    def serve(listener: socket.socket, pair: tuple[Path, Path]) -> None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*pair)
+        while True:
+            try:
+                connection = listener.accept()[0]
+            except OSError:
+                return
+            with suppress(OSError), connection:
+                context.wrap_socket(connection, server_side=True).close()
+
+    for pair in stolen, kept:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            listener.settimeout(10)
+            threading.Thread(target=serve, args=(listener, pair), daemon=True).start()
+            address, tls = listener.getsockname(), Tls(authority.file)
+            with (
+                pytest.raises(ssl.SSLError, match="revoked") if pair is stolen else nullcontext(),
+                socket.create_connection(address) as plain,
+            ):
+                secured(tls).context.get().wrap_socket(plain, server_hostname=address[0]).close()
+            with (
+                coordinator_client.connect(
+                    f"127.0.0.1:{address[1]}", tls=tls, timeout_s=2
+                ) as client,
+                pytest.raises(coordinator_client.Unavailable) as refused,
+            ):
+                client.get("/a")
+            assert ("revoked" in str(refused.value)) == (pair is stolen)

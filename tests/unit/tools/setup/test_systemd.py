@@ -11,7 +11,6 @@ from types import SimpleNamespace
 import pytest
 
 from coordinator import __version__
-from coordinator.certificates.revocation import LIST
 from coordinator.certificates.revoked_by_cluster import remember
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import FORMAT_VERSION, Identity, write_identity
@@ -25,6 +24,7 @@ from coordinator.tools.certs.folder import CertificateFolder
 from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.setup import change, checks, folders, members, programs, systemd
 from coordinator_client.pb.cluster_pb2 import Member, MemberListResponse, StatusResponse
+from coordinator_common.certificates.revocation import LIST
 from coordinator_common.certificates.revoked import identify_pem
 from tests.unit.tools.recovery.stage import write_snapshot
 

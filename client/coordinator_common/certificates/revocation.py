@@ -12,7 +12,6 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from coordinator.errors import ConfigError
 from coordinator_common.certificates.x509 import (
     Certificate,
     Name,
@@ -70,14 +69,6 @@ class Revocations:
     def __bool__(self) -> bool:
         """Whether there are any CRLs."""
         return bool(self._serials)
-
-
-def parse_revocations(content: bytes, authorities: Path) -> Revocations:
-    """Parses the CRLs in `content`, which was read from the CA file `authorities`. Raises ConfigError."""
-    revocations, fault = readable_revocations(content, authorities)
-    if fault:
-        raise ConfigError(fault)
-    return revocations
 
 
 @lru_cache(FILES_CACHED_MAX)
