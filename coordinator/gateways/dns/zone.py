@@ -1,7 +1,7 @@
 """Answers DNS queries about the services' domain from the catalog.
 
 Answers come from this node's applied state, and only contain usable endpoints. The records of a service are encoded
-once for each revision of the service.
+once for each revision of the service. Of a huge service, only the instances that a client gets are encoded.
 """
 
 import copy
@@ -43,13 +43,15 @@ from coordinator.gateways.dns.queries import (
     Query,
 )
 from coordinator.gateways.dns.records import Record, wire_of
-from coordinator.gateways.dns.subsets import ring_of
+from coordinator.gateways.dns.subsets import for_client, ring_of
 from coordinator_common.services.service_rules import DNS_USER
 
 HOSTS_MAX = 8
 """The maximum number of host names that are looked up for one answer."""
 FOLLOWED_MAX = 16
 """The maximum number of host names in the node's own zones that `Zone.resolve` follows for one answer."""
+ENCODED_MAX = 3_000
+"""The most instances whose records are all encoded after a change. More would hold the event loop for too long."""
 NAME_LENGTH_MAX = 253
 CACHED_INSTANCES_MAX = 100_000
 
@@ -304,15 +306,14 @@ class Zone:
         wrong_type = named.kind in _ONLY_SRV and query.type != SRV
         if not every or wrong_type or query.type not in _SERVICE_TYPES:
             return self._positive(query, ())
-        asked = (key, query.type, self._variant)
+        asked: tuple[Hashable, ...] = (key, query.type, self._variant)
         chosen = self._chosen.get(asked, revision, partial(_choose, every, query.type))
         if query.type in _ADDRESS_SIZES and chosen and not chosen[0].packed:
             return self._hosts(chosen)
-        # TXT records may be large, and nobody balances load with them.
-        more = query.type == TXT and len(chosen) > INSTANCES_MAX
-        make = partial(
-            self._render, query.type, named, chosen[:INSTANCES_MAX] if more else chosen, ttl
-        )
+        if more := _are_many(chosen, query.type):
+            chosen = for_client(chosen, _name_of, query.client, INSTANCES_MAX)
+            asked = (*asked, query.client)
+        make = partial(self._render, query.type, named, chosen, ttl)
         return self._positive(query, self._rendered.get(asked, revision, make), more)
 
     def _hosts(self, chosen: Sequence[Instance]) -> Answer:
@@ -380,12 +381,19 @@ _ONLY_SRV = (Kind.SERVICE_SRV, Kind.PORT)
 _SERVICE_TYPES = (A, AAAA, SRV, TXT)
 
 
+def _name_of(instance: Instance) -> bytes:
+    return f"{instance.address} {instance.port}".encode()
+
+
+def _are_many(instances: Sequence[Instance], type: int) -> bool:
+    # TXT records may be large.
+    return len(instances) > (INSTANCES_MAX if type == TXT else ENCODED_MAX)
+
+
 def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:
-    """Returns the usable instances for a query's record type, such as those with IPv6 addresses for AAAA."""
-    found = choose(every)
-    if type not in _ADDRESS_SIZES:
-        return found
+    """Returns the usable instances for a record type, such as those with IPv6 addresses for AAAA. Many form a ring."""
+    found: Sequence[Instance] = choose(every)
     # Instances with host names need a lookup, so use them only if no instance has an IP address.
-    if not any(i.packed for i in found):
-        return found
-    return [i for i in found if len(i.packed) == _ADDRESS_SIZES[type]]
+    if type in _ADDRESS_SIZES and any(i.packed for i in found):
+        found = [i for i in found if len(i.packed) == _ADDRESS_SIZES[type]]
+    return ring_of(found, _name_of) if _are_many(found, type) else found

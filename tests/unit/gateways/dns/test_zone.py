@@ -5,6 +5,8 @@ import ipaddress
 import dns.flags
 import pytest
 
+from coordinator.gateways.dns import records
+from coordinator.gateways.dns import zone as module
 from coordinator.gateways.dns.responder import HostQuery
 from coordinator.gateways.dns.zone import InstanceGroups, port_of
 from tests.unit.gateways.dns.stage import (
@@ -261,8 +263,10 @@ def test_ttls_come_from_the_settings(stock: Stock) -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("count", [150, 500])
+@pytest.mark.parametrize("count", [150, 250, 500])
 def test_large_services(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    monkeypatch.setattr(module, "ENCODED_MAX", 300)
+    monkeypatch.setattr(module, "INSTANCES_MAX", 200)
     monkeypatch.setattr("coordinator.gateways.dns.messages.INSTANCES_MAX", 200)
     stock = Stock()
     for n in range(count):
@@ -281,6 +285,21 @@ def test_large_services(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
     wire = query(PAY, "A").to_wire()
     answers = (read(dns_.answer_message(wire, bytes([10, 0, 0, n]))) for n in range(12))
     assert len({text for each in answers for text in texts(each.answer)}) == count
+
+
+def test_a_huge_service_is_only_encoded_in_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    encoded, write = [], records.write_address
+    monkeypatch.setattr(records, "write_address", lambda *each: encoded.append(1) or write(*each))
+    monkeypatch.setattr(module, "ENCODED_MAX", 30, raising=False)
+    monkeypatch.setattr(module, "INSTANCES_MAX", 10)
+    stock = Stock()
+    for n in range(50):
+        stock.add("pay", str(n), f"10.1.0.{n}")
+    dns_ = make_responder(stock)
+    first = found(dns_, PAY, "A")
+    assert found(dns_, PAY, "A") == first and len(encoded) == 10
+    stock.remove("pay", first[0].rpartition(".")[2])
+    assert set(first) - set(found(dns_, PAY, "A")) == {first[0]} and len(encoded) == 20
 
 
 def test_the_name_of_a_port_may_have_dots(stock: Stock) -> None:
