@@ -102,8 +102,8 @@ def _bound(
     try:
         one.setblocking(False)
         if family == socket.AF_INET6:
-            # A socket on ::, the address of all interfaces, also accepts IPv4.
-            one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(sockaddr[0] != "::"))
+            # A socket on :: also accepts IPv4, and one on an IPv4-mapped address accepts nothing else.
+            one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         if kind == socket.SOCK_STREAM:
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         one.bind(sockaddr)

@@ -63,6 +63,13 @@ def test_a_port_in_use_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     places(sockets)
 
 
+def test_an_ipv4_address_may_be_spelled_as_ipv6() -> None:
+    if not socket.has_dualstack_ipv6():
+        pytest.skip("this machine lacks IPv6")
+    sockets, port = listen("::ffff:127.0.0.1", 0, socket.SOCK_STREAM, socket.SOCK_DGRAM)
+    assert places(sockets) == [("::ffff:127.0.0.1", port)] * 2
+
+
 def test_a_machine_without_ipv6_takes_its_wildcard_for_that_of_ipv4(monkeypatch):
     asked = []
 
