@@ -20,6 +20,7 @@ BOUNDS = (
     "access.logins.REMEMBERED_MAX",
     "access.revoked_credentials.ENTRIES_MAX",
     "access.tokens.CACHED_MAX",
+    "access.user_catalog.CACHED_NAMES_MAX",
     "access.user_services.USERS_MAX",
     "agent.outage.TOKENS_MAX",
     "agent.rights.ANSWERS_MAX",
@@ -34,8 +35,8 @@ BOUNDS = (
     "features.flags.use.PERIOD_S",
     "gateways.consul.blocking.IDLE_QUERIES_MAX",
     "gateways.consul.events.EVENTS_MAX",
+    "gateways.dns.rate_limit.ASKERS_MAX",
     "gateways.dns.zone.CACHED_INSTANCES_MAX",
-    "gateways.dns.zone.CACHED_RECORDS_MAX",
     "gateways.etcd.whole_ranges.RANGES_MAX",
     "gateways.eureka.recent_changes.CHANGES_MAX",
     "gateways.rest.live.SAMPLES_KEPT",
@@ -58,7 +59,16 @@ BOUNDS = (
 Nothing is exempt from the census for being listed here: a table that ignores its bound still shows as a leak.
 """
 SMALL_BYTES = 4096
-BOUNDS_IN_BYTES = ("agent.dns.REMEMBERED_SIZE_BYTES_MAX", "agent.relay.REMEMBERED_SIZE_BYTES_MAX")
+BOUNDS_IN_BYTES = (
+    "agent.dns.REMEMBERED_SIZE_BYTES_MAX",
+    "agent.relay.REMEMBERED_SIZE_BYTES_MAX",
+    "features.configuration.kept_answers.KEPT_BYTES_MAX",
+    "gateways.consul.services.health.ENTRIES_SIZE_BYTES_MAX",
+    "gateways.etcd.ranges.ENCODINGS_SIZE_BYTES_MAX",
+    "gateways.rest.prometheus.CACHE_SIZE_BYTES_MAX",
+    "gateways.rest.services.CACHE_SIZE_BYTES_MAX",
+    "gateways.zookeeper.reads.LISTS_SIZE_BYTES_MAX",
+)
 PLAIN = {
     bytearray,
     bytes,
