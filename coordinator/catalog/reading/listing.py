@@ -246,7 +246,7 @@ async def list_instances[ItemT](
     """
     instances, revision = matches.source(catalog, service), catalog.seen
     matches = matches.among(instances)
-    items, size, last, limit = list[ItemT](), 0, "", _page_length(limit)
+    items, size, last, limit = list[ItemT](), 0, after, _page_length(limit)
     slicer = TimeSlicer(node.user)
     if attention_first:
         instances = await by_attention(instances, slicer)
@@ -256,9 +256,9 @@ async def list_instances[ItemT](
             item = convert(instance)
             size += size_of(item) + ITEM_OVERHEAD_BYTES
             if len(items) == limit or (items and size > node.limits.range_reply_size_bytes_max):
-                return Page(revision, items, last)
+                return Page(revision, items, "{}/{}".format(*last))
             items.append(item)
-            last = "{}/{}".format(*place(instance))
+            last = place(instance)
         if slicer.due:
             await slicer.pause()
     return Page(revision, items, "")

@@ -5,7 +5,7 @@ import random
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from typing import NamedTuple
 from urllib.parse import unquote, unquote_to_bytes
 
@@ -90,7 +90,7 @@ class Call:
         """`name` as bytes, for keys, which need not be UTF-8."""
         return unquote_to_bytes(self._rest.encode(errors="surrogateescape"))
 
-    @property
+    @cached_property
     def address(self) -> str:
         """The caller's IP address.
 

@@ -52,6 +52,8 @@ class Targets:
     def __init__(self) -> None:
         self._encoded = RevisionCache[bytes](CACHE_SIZE_BYTES_MAX)
         """The targets of each service. They are the same for all users who may see it."""
+        self._items = RevisionCache[bytes](CACHE_SIZE_BYTES_MAX)
+        """The target of each instance, so that a change of one instance encodes no others again."""
         self.endpoints = (
             Endpoint(
                 "GET", "/prometheus/targets", self.list_targets, media_types=("application/json",)
@@ -79,7 +81,7 @@ class Targets:
         parts, slicer = [], TimeSlicer(call.node.user)
         for name, group in groups.items():
             if (part := self._encoded.find((name, asked), group.identity)) is None:
-                part = await _targets(group, query, slicer)
+                part = await self._targets(group, query, slicer)
                 self._encoded.keep(
                     (name, asked), group.identity, part, ENTRY_SIZE_BYTES + len(repr(asked))
                 )
@@ -90,16 +92,20 @@ class Targets:
             body=b"[%b]" % b",".join(filter(None, parts)), content_type="application/json"
         )
 
-
-async def _targets(instances: Group, query: TargetsQuery, slicer: TimeSlicer) -> bytes:
-    listed = listing.InstanceFilter(query.healthy, query.tag, query.zone).among(instances)
-    targets = []
-    for instance in instances:
-        port = instance.ports.get(query.port) if query.port else instance.port
-        if port and listed(instance):
-            targets.append(_group(instance.address, port, _labels(instance)))
-        await slicer.step()
-    return b",".join(targets)
+    async def _targets(self, instances: Group, query: TargetsQuery, slicer: TimeSlicer) -> bytes:
+        listed = listing.InstanceFilter(query.healthy, query.tag, query.zone).among(instances)
+        targets = []
+        for each in instances:
+            port = each.ports.get(query.port) if query.port else each.port
+            if port and listed(each):
+                key, version = (each.service, each.id, port), (each.mod_revision, each.state.status)
+                if (target := self._items.find(key, version)) is None:
+                    target = _group(each.address, port, _labels(each))
+                    self._items.keep(key, version, target, ENTRY_SIZE_BYTES)
+                targets.append(target)
+            if slicer.due:
+                await slicer.pause()
+        return b",".join(targets)
 
 
 def _labels(instance: Instance) -> dict[str, str]:

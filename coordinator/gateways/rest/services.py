@@ -63,7 +63,7 @@ VALUES_COUNTED_MAX = 10_000
 """The maximum number of distinct values, such as a service's zones or tags, that `count_some` counts."""
 VALUES_SHOWN = 200
 CACHE_SIZE_BYTES_MAX = 16 * 1024 * 1024
-"""The limit for the cached pages of instances, and also that for the cached targets of Prometheus."""
+"""The limit for each cache of pages, of their items, and of the targets of Prometheus."""
 ENTRY_SIZE_BYTES = 1024
 """The approximate memory of a cache's entry, without its value and the request's parameters."""
 
@@ -358,6 +358,8 @@ class ServiceReader:
 
     def __init__(self) -> None:
         self._pages = RevisionCache[bytes](CACHE_SIZE_BYTES_MAX)
+        self._items = RevisionCache[bytes](CACHE_SIZE_BYTES_MAX)
+        """The items of pages, so that a change of one instance encodes no others again."""
         self.endpoints = (
             Endpoint("GET", "/services", list_services),
             Endpoint(
@@ -408,7 +410,7 @@ class ServiceReader:
         version = catalog.revision_of(query.service), catalog.decided_at
         if (page := self._pages.find(key, version)) is None:
             accounts_revision = call.node.state.accounts.revision
-            page = await _encode_page(call, query, matches, after)
+            page = await self._encode_page(call, query, matches, after)
             # An overview also depends on sessions. If rights have changed meanwhile, the page may not fit its key.
             if not query.overview and accounts_revision == call.node.state.accounts.revision:
                 self._pages.keep(key, version, page, ENTRY_SIZE_BYTES + len(repr(key)))
@@ -424,6 +426,40 @@ class ServiceReader:
         )
         return Reply(service, headers=headers)
 
+    async def _encode_page(
+        self,
+        call: HttpCall,
+        query: ServiceQuery,
+        matches: listing.InstanceFilter,
+        after: tuple[int, str],
+    ) -> bytes:
+        """Returns a page of instances as a JSON array, followed by the token of the next page."""
+        node, may_use = call.node, cache(call.node.may_use_session)
+
+        def encoded(found: instances.Instance) -> bytes:
+            if query.overview:
+                return msgspec.json.encode(describe(call, found, may_use))
+            shown, origin = found.shown_to(node), _origin_of_state(call, found)
+            key = found.service, found.id, found.proxy, shown is found
+            version = shown.mod_revision, shown.state, shown.checks, origin and origin.stamp
+            if (item := self._items.find(key, version)) is None:
+                item = msgspec.json.encode(describe(call, found))
+                self._items.keep(key, version, item, ENTRY_SIZE_BYTES + len(item))
+            return item
+
+        page = await listing.list_instances(
+            call.caller.catalog,
+            node,
+            query.service,
+            matches,
+            after,
+            query.limit,
+            convert=encoded,
+            size_of=len,
+            attention_first=query.attention_first,
+        )
+        return b"[%b]%b" % (b",".join(page.items), page.next.encode())
+
 
 def _viewer(call: HttpCall, service: str) -> object:
     """Returns a value that is equal for callers to whom `describe` shows the same of a service that they may see."""
@@ -432,25 +468,6 @@ def _viewer(call: HttpCall, service: str) -> object:
     return call.caller.catalog.shows(EVERY), secrets or node.rights.within(
         Access.WRITE, definitions
     )
-
-
-async def _encode_page(
-    call: HttpCall, query: ServiceQuery, matches: listing.InstanceFilter, after: tuple[int, str]
-) -> bytes:
-    """Returns a page of instances as a JSON array, followed by the token of the next page."""
-    may_use = cache(call.node.may_use_session) if query.overview else None
-    page = await listing.list_instances(
-        call.caller.catalog,
-        call.node,
-        query.service,
-        matches,
-        after,
-        query.limit,
-        convert=lambda found: msgspec.json.encode(describe(call, found, may_use)),
-        size_of=len,
-        attention_first=query.attention_first,
-    )
-    return b"[%b]%b" % (b",".join(page.items), page.next.encode())
 
 
 def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -> bool:

@@ -28,6 +28,7 @@ PATHS = (
     "/v1/catalog/services?",
     "/v1/catalog/nodes?",
     "/v1/health/state/critical?",
+    "/v1/health/state/any?",
     "/v1/health/service/a?passing",
     "/api/v1/services/a",
     "/api/v1/prometheus/targets",
@@ -167,8 +168,28 @@ async def test_a_cached_node_follows_the_rights_of_its_records_author(stage):
     assert "bob" in await stage.compare("root", "/v1/catalog/nodes?")
 
 
-@pytest.mark.parametrize("user", ["root", "ann"])
-async def test_a_change_costs_no_work_for_other_services_and_machines(stage, monkeypatch, user):
+async def test_cached_items_follow_each_part_of_an_instance(stage):
+    check = {"address": "10.0.0.1", "port": 1, "checks": {"c": {"kind": "ttl", "ttl_ms": 100_000}}}
+    await stage.toggle("ann", "", Access.READ)
+    await stage.toggle("bob", "", Access.READ_WRITE)
+    for author, key, value in (
+        ("root", "instances/1", check),
+        ("root", "instances/1", check | {"tags": ["x"]}),
+        ("root", "checks/1/c", {"state": "warning", "note": "http://me:secret@h/"}),
+        ("root", "state/1", {"state": "critical", "note": "old"}),
+        ("root", "state/1", {"state": "critical", "note": "new"}),
+        ("bob", "state/1", {"state": "critical", "note": "new"}),
+        ("root", "checks/1/c", {"state": "passing"}),
+    ):
+        put = Put(f"/services/a/{key}".encode(), json.dumps(value).encode())
+        await stage.consul.propose(Write(put, author=author))
+        for path in ("/v1/health/checks/a?", "/api/v1/services/a", "/api/v1/prometheus/targets"):
+            for user in ("root", "ann"):
+                await stage.compare(user, path)
+
+
+@pytest.mark.parametrize(("user", "changed"), [("root", "a"), ("ann", "b")])
+async def test_a_change_costs_no_work_for_other_instances(stage, monkeypatch, user, changed):
     async def register(service, n):
         definition = json.dumps({"address": f"10.0.0.{n}", "port": 1}).encode()
         await stage.write(Put(f"/services/{service}/instances/{n}".encode(), definition))
@@ -177,7 +198,7 @@ async def test_a_change_costs_no_work_for_other_services_and_machines(stage, mon
     def counted(function):
         return lambda *given: calls.update([function]) or function(*given)
 
-    calls = Counter()
+    calls, summarise = Counter(), overview.interface_of
     for owner, name in (
         (replies, "name_of"),
         (replies, "node_of"),
@@ -192,7 +213,9 @@ async def test_a_change_costs_no_work_for_other_services_and_machines(stage, mon
     for folder in ("a/", "b/"):
         await stage.toggle("ann", folder, Access.READ)
     for n in (50, 51):
-        await register("b", n)
+        await register(changed, n)
         for path in PATHS:
             assert (await stage.ask(user, path))[0] == 200
+    if changed == "a":
+        calls.pop(summarise)  # The table's row of a service sums up all its instances.
     assert 0 < max(calls.values()) <= 5, calls

@@ -130,8 +130,8 @@ class Listing(NamedTuple):
         """Yields the real service instances, and skips the special instances that describe machines."""
         return (instance for instance in self.instances if instance.service != NODES)
 
-    def checks(self) -> Iterator[replies.Check | None]:
-        """Yields all node checks, and then all service checks. Also yields None where the caller may pause."""
+    def node_checks(self) -> Iterator[replies.Check | None]:
+        """Yields the checks of the nodes. Also yields None where the caller may pause."""
         for node in self.nodes():
             if node is None:
                 yield None
@@ -139,6 +139,10 @@ class Listing(NamedTuple):
             instance, record = node.instance, self.records.get((node.instance.node, EVERY))
             own = own_of(record or instance)
             yield from replies.node_checks(own.node if own else instance.node, record)
+
+    def checks(self) -> Iterator[replies.Check | None]:
+        """Yields `node_checks`, and then all service checks."""
+        yield from self.node_checks()
         for instance in self.services():
             yield from replies.checks_of(instance, own_of(instance))
             yield None

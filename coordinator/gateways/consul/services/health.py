@@ -1,6 +1,7 @@
 """Consul's endpoints `health/…`, which list instances and checks with their health."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
+from itertools import chain
 
 import msgspec
 from aiohttp import web
@@ -26,6 +27,8 @@ from coordinator.gateways.consul.services.records import own_of
 from coordinator.plugins.interface import User
 
 ENTRIES_SIZE_BYTES_MAX = 32 * 1024 * 1024
+CHECK_SIZE_BYTES = 400
+"""The approximate memory of a cache's entry, and of each check's result that it keeps, without their texts."""
 
 
 class Health:
@@ -34,7 +37,7 @@ class Health:
     def __init__(self, system: User) -> None:
         self._system = system
         self._entries = RevisionCache[bytes](ENTRIES_SIZE_BYTES_MAX)
-        """The items of `health/service`, so that a change of one instance encodes no others again."""
+        """The items of the lists, so that a change of one instance encodes no others again."""
         self.routes = (
             Route("GET", "health/service/*", self.service),
             Route("GET", "health/checks/*", self.checks),
@@ -100,41 +103,46 @@ class Health:
 
     async def checks(self, call: Call) -> web.Response:
         name = named(call, "service name")
-
-        def of_services(listing: Listing) -> Iterable[replies.Check]:
-            return (c for i in listing.instances for c in replies.checks_of(i, own_of(i)))
-
-        return await self._checks(
-            call, lambda directory: directory.service(name), of_services, uses=name
-        )
+        return await self._checks(call, lambda directory: directory.service(name), uses=name)
 
     async def node(self, call: Call) -> web.Response:
         name = named(call, "node name")
-        return await self._checks(
-            call, lambda directory: directory.node(name, caller_at(call)), Listing.checks
-        )
+        return await self._checks(call, lambda directory: directory.node(name, caller_at(call)))
 
     async def state(self, call: Call) -> web.Response:
         status = named(call, "check state").lower()
         find = Directory.everything if status in ("any", "passing") else Directory.troubled
-        return await self._checks(call, find, Listing.checks, status, EVERY)
+        return await self._checks(call, find, status, EVERY)
 
     async def _checks(
         self,
         call: Call,
         find: Callable[[Directory], Listing],
-        checks_in: Callable[[Listing], Iterable[replies.Check | None]],
         status: str = "any",
         uses: str | None = None,
     ) -> web.Response:
         def render(listing: Listing) -> object:
             matches, on_node = filter_of(call, replies.Check), node_meta_of(call)
+            selective = call.has("filter") or call.has("node-meta")
 
             def wanted(check: replies.Check) -> bool:
                 record = listing.records.get((check.node.lower(), EVERY))
                 meta = {} if record is None else record.metadata
                 return status in ("any", check.status) and on_node(meta) and matches(check)
 
-            return array(checks_in(listing), wanted)
+            def encoded(instance: Instance) -> bytes:
+                key = instance.service, instance.id, instance.node, instance.proxy, status
+                version = instance.mod_revision, instance.own, instance.own_state, instance.checks
+                if selective or (found := self._entries.find(key, version)) is None:
+                    checks = replies.checks_of(instance, own_of(instance))
+                    found = msgspec.json.encode([*filter(wanted, checks)])[1:-1]
+                    if not selective:
+                        size_bytes = sum(CHECK_SIZE_BYTES + len(each.output) for each in checks)
+                        size_bytes += CHECK_SIZE_BYTES + len(instance.own)
+                        self._entries.keep(key, version, found, size_bytes)
+                return found
+
+            of_nodes = array(listing.node_checks(), wanted).members
+            return Pieces(chain(of_nodes, map(encoded, listing.services())))
 
         return await query(call, self._system, find, render, uses)

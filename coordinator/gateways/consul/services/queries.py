@@ -86,7 +86,7 @@ def near_of(call: Call, default: str = "") -> str:
 def caller_at(call: Call) -> str:
     """Returns the caller's address if the URL names the caller's own host, and otherwise an empty string."""
     with suppress(ConsulError):
-        if call.caller.known and call.name.lower() == node_name(call.address):
+        if call.caller.known and call.name and call.name.lower() == node_name(call.address):
             return call.address
     return ""
 
