@@ -8,8 +8,6 @@ import json
 import re
 from typing import Any
 
-__all__ = ["escape_json", "json_line", "json_text", "read_key", "spell_key", "visible"]
-
 # The characters that are unsafe to print: those that move the cursor or end a line, those that reverse or hide text
 # (Unicode's bidirectional controls, deprecated format characters and tags), and surrogates, which UTF-8 can't encode.
 ACTING = re.compile(

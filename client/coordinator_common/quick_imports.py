@@ -6,8 +6,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from types import FunctionType
 
-__all__ = ["drop_annotations", "quick_imports"]
-
 
 @contextmanager
 def quick_imports(without: Iterable[str] = ()) -> Iterator[None]:

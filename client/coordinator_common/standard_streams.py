@@ -5,8 +5,6 @@ import os
 import sys
 from typing import TextIO
 
-__all__ = ["drop_output", "errors_on_terminal", "open_missing"]
-
 
 def open_missing() -> None:
     """Opens each closed standard stream (`>&-`) on the null device, before a socket or file takes its descriptor."""

@@ -14,8 +14,6 @@ from typing import Any, NoReturn
 
 from coordinator_client.errors import InvalidArgument
 
-__all__ = ["flag", "name", "pairs", "port", "text", "texts", "timeout", "to_bytes", "wait", "whole"]
-
 INT64_MAX = 2**63 - 1
 TIMEOUT_S_MAX = 1e8
 """The maximum timeout, about three years.

@@ -9,8 +9,6 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
 from coordinator_common.prefixes import prefix_end
 
-__all__ = ["CacheChange"]
-
 SINGLE_MOVES_MAX = 64
 """The largest number of keys that one revision may add and delete for the sorted key list to be edited in place.
 

@@ -7,8 +7,6 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import channel_pb2
 from coordinator_common import validation
 
-__all__ = ["ChannelInfo", "ChannelMessage"]
-
 
 @dataclass(frozen=True)
 class ChannelMessage:

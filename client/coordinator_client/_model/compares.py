@@ -17,9 +17,6 @@ from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_common import validation
 from coordinator_common.printing import spell_key
 
-__all__ = ["Compare", "Key", "Prefix", "Span", "Target", "describe", "selector"]
-
-
 _OPERATORS = {
     "==": kv_pb2.Compare.EQUAL,
     "!=": kv_pb2.Compare.NOT_EQUAL,

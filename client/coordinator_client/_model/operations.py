@@ -10,8 +10,6 @@ from coordinator_client.errors import InvalidArgument, SessionLost
 from coordinator_client.pb import kv_pb2
 from coordinator_common import validation
 
-__all__ = ["Delete", "Get", "Nested", "Operation", "Owner", "Put", "Range", "owner_id"]
-
 
 class Owner(Protocol):
     """An open session, of the blocking or the asyncio client."""

@@ -6,8 +6,6 @@ from dataclasses import dataclass, fields
 from coordinator_client._model.calls import method_of
 from coordinator_client.pb import quota_pb2 as pb
 
-__all__ = ["Quota", "Usage"]
-
 SET_QUOTA = method_of(pb.SetQuotaRequest, pb.SetQuotaResponse)
 DELETE_QUOTA = method_of(pb.DeleteQuotaRequest, pb.DeleteQuotaResponse)
 LIST_QUOTAS = method_of(pb.ListQuotasRequest, pb.ListQuotasResponse)

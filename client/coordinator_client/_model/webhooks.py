@@ -6,8 +6,6 @@ from datetime import datetime
 from coordinator_client._model.calls import method_of, time_of
 from coordinator_client.pb import webhook_pb2 as pb
 
-__all__ = ["Webhook", "WebhookDelivery"]
-
 CREATE = method_of(pb.CreateWebhookRequest, pb.WebhookResponse)
 LIST = method_of(pb.ListWebhooksRequest, pb.ListWebhooksResponse)
 GET = method_of(pb.GetWebhookRequest, pb.WebhookResponse)

@@ -5,8 +5,6 @@ from dataclasses import dataclass
 
 from coordinator_client._model.values import EventBatch, KeyValue, apply_batch
 
-__all__ = ["Leader"]
-
 
 @dataclass(frozen=True, slots=True)
 class Leader:

@@ -22,8 +22,6 @@ from coordinator_client._model.values import KeyValue
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import lock_keys, validation
 
-__all__ = ["Exclusive", "Permits", "Rule", "Shared", "Wait"]
-
 LOCK = "lock"
 SEMAPHORE = "semaphore"
 ELECTION = "election"

@@ -16,8 +16,6 @@ from dataclasses import dataclass
 from coordinator_client._model.values import EventBatch
 from coordinator_common import validation
 
-__all__ = ["QueueItem"]
-
 PRIORITY_MAX = 999_999
 SPREAD_MAX = 32
 """The largest number of items at the queue's head among which a program chooses at random; see `Spread`."""

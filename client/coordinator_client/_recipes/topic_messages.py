@@ -10,8 +10,6 @@ from dataclasses import dataclass
 
 from coordinator_client._model.values import EventBatch
 
-__all__ = ["TopicMessage"]
-
 SLACK = 10
 """A divisor that sets how far a topic may exceed its limit on the number or the age of its messages.
 

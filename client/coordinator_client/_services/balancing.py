@@ -26,7 +26,7 @@ from uuid import UUID
 from coordinator_client._process import forks
 from coordinator_client._process.outage_log import Outage
 from coordinator_client._services import absence
-from coordinator_client._services.ejection import Ejection
+from coordinator_client._services.ejection import Ejection as Ejection
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, equals_no_text, usable
 from coordinator_client.errors import InvalidArgument, NoInstance
@@ -37,18 +37,6 @@ from coordinator_common.services.service_rules import WEIGHT_DEFAULT
 if TYPE_CHECKING:
     from coordinator_client._services.grpc_channels.view import View
 
-__all__ = [
-    "Balancer",
-    "Call",
-    "ConsistentHash",
-    "Ejection",
-    "LeastOutstanding",
-    "Policy",
-    "PowerOfTwo",
-    "RoundRobin",
-    "Weighted",
-    "ZoneFirst",
-]
 
 _log = logging.getLogger("coordinator_client")
 

@@ -13,12 +13,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from coordinator_client._services.instances import CheckResult
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
 from coordinator_common.services import check_definitions as rules
-
-__all__ = ["Check", "CheckResult", "GrpcCheck", "HttpCheck", "TcpCheck", "TtlCheck"]
 
 INTERVAL_S_MIN = 0.1
 INTERVAL_S_MAX = rules.DAY_MS / 1000

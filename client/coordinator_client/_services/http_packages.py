@@ -11,8 +11,6 @@ from typing import Any
 
 from coordinator_common import lazy
 
-__all__ = ["package_of", "packages_in_use"]
-
 NAMES = ("httpx", "httpx2")
 
 

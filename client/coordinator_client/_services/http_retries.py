@@ -16,7 +16,6 @@ from coordinator_client._services.http_packages import package_of
 if TYPE_CHECKING:
     import httpx
 
-__all__ = ["Attempts", "blames_instance", "never_sent", "retry_after_s", "was_closed"]
 
 IDEMPOTENT = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE"})
 """The idempotent methods: RFC 9110, section 9.2.2."""

@@ -19,9 +19,7 @@ from coordinator_common.greetings import (
     SETTINGS_TYPE,
     speaks_tls,
 )
-from coordinator_common.tls_settings import Tls, ignored_variables
-
-__all__ = ["find_tls_fault", "ignored_variables"]
+from coordinator_common.tls_settings import Tls
 
 TIMEOUT_S = 1.0
 

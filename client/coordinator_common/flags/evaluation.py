@@ -23,8 +23,6 @@ from coordinator_common.flags.switch import switched_off, variants_given
 from coordinator_common.flags.values import text
 from coordinator_common.validation import shown
 
-__all__ = ["Evaluation"]
-
 STATIC, MATCH, DEFAULT, SPLIT, OFF, ERROR = (
     "STATIC",
     "TARGETING_MATCH",

@@ -36,8 +36,6 @@ from coordinator_client._services.grpc_channels.view import View, check_view
 from coordinator_common import validation
 from coordinator_common.grpc_channel import open_channel
 
-__all__ = ["BalancedChannel", "grpc_channel"]
-
 NOTICE_S = 0.5
 """How long a failed call waits for another task to notice that the call's connection was lost."""
 NOWHERE = "ipv4:127.0.0.1:9"

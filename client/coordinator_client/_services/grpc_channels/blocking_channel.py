@@ -37,8 +37,6 @@ from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
 from coordinator_common.grpc_channel import open_channel
 
-__all__ = ["BalancedChannel", "grpc_channel"]
-
 _log = logging.getLogger("coordinator_client")
 
 UNSUBSCRIBED_S = 0.25

@@ -5,8 +5,6 @@ from typing import Any
 
 import grpc
 
-__all__ = ["CallOptions"]
-
 
 class CallOptions:
     """The options that the program passes with one gRPC call. The timeout starts when this object is created."""

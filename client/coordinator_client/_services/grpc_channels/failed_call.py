@@ -5,8 +5,6 @@ from typing import Any, NoReturn, Self
 
 import grpc
 
-__all__ = ["CANCELED", "FailedCall"]
-
 CANCELED = "Locally cancelled by application!"
 """The status message of a cancelled call, in the same words as in grpcio."""
 

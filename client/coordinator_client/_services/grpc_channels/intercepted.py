@@ -13,8 +13,6 @@ import grpc
 from coordinator_client._process.handover import detach
 from coordinator_client._services.grpc_channels.failed_call import CANCELED, FailedCall
 
-__all__ = ["PlainStream", "hides_unary_stream"]
-
 
 def hides_unary_stream(channel: object) -> bool:
     """Returns whether this is a channel of OpenTelemetry, which returns the call of every kind but `unary_stream`.

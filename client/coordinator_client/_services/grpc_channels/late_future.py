@@ -12,8 +12,6 @@ from coordinator_client._services.grpc_channels.call_options import CallOptions
 from coordinator_client._services.grpc_channels.failed_call import FailedCall
 from coordinator_client._services.grpc_channels.subchannels import Pick
 
-__all__ = ["LateFuture"]
-
 _log = logging.getLogger("coordinator_client")
 
 Invoke = Callable[[Any], Any]

@@ -4,8 +4,6 @@ import grpc
 
 from coordinator_common.addresses import split_port
 
-__all__ = ["never_left", "verdict"]
-
 FAILURES = frozenset(
     {
         grpc.StatusCode.UNAVAILABLE,

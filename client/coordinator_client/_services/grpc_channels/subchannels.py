@@ -30,8 +30,6 @@ from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client.errors import NoInstance
 
-__all__ = ["OPTIONS", "Pick", "Subchannel", "SubchannelTable"]
-
 READY = grpc.ChannelConnectivity.READY
 TRANSIENT_FAILURE = grpc.ChannelConnectivity.TRANSIENT_FAILURE
 BACK_OFF_S = 1.0

@@ -9,8 +9,6 @@ from coordinator_common import validation
 from coordinator_common.logs import log as _log
 from coordinator_common.services.service_rules import PROTOCOL
 
-__all__ = ["View", "target_of"]
-
 
 class View(Protocol):
     """A blocking or asyncio ServiceView, or an object with the same methods."""
