@@ -1,7 +1,7 @@
 """The types for quotas and usage, and the API methods that return them."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 
 from coordinator_client._model.calls import method_of
 from coordinator_client.pb import quota_pb2 as pb
@@ -57,8 +57,3 @@ def quota_of(message: pb.Quota) -> Quota:
     """Converts a quota."""
     limits, used = (dict(sorted(each.items())) for each in (message.limits, message.used))
     return Quota(message.prefix, message.user, limits, used)
-
-
-def usage_of(message: pb.UserUsage) -> Usage:
-    """Converts the usage of a user."""
-    return Usage(**{field.name: getattr(message, field.name) for field in fields(Usage)})

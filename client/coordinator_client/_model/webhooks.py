@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from coordinator_client._model.calls import method_of, time_of
+from coordinator_client._model.calls import method_of, record_of, time_of
 from coordinator_client.pb import webhook_pb2 as pb
 
 CREATE = method_of(pb.CreateWebhookRequest, pb.WebhookResponse)
@@ -76,20 +76,11 @@ def delivery_of(message: pb.WebhookDelivery) -> WebhookDelivery:
 
 def webhook_of(message: pb.Webhook, secret: str = "") -> Webhook:
     """Converts a webhook."""
-    return Webhook(
-        message.id,
-        message.url,
-        message.prefix if message.HasField("prefix") else None,
-        message.key if message.HasField("key") else None,
-        message.service if message.HasField("service") else None,
-        message.owner,
-        message.state,
-        message.gone,
-        message.revision,
-        message.behind,
-        message.error,
-        time_of(message.failing_since_ms),
-        time_of(message.retry_ms),
-        tuple(map(delivery_of, message.deliveries)),
-        secret,
+    return record_of(
+        Webhook,
+        message,
+        failing_since=time_of(message.failing_since_ms),
+        retry=time_of(message.retry_ms),
+        deliveries=tuple(map(delivery_of, message.deliveries)),
+        secret=secret,
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import os
 from collections.abc import Callable, Sequence
@@ -71,7 +70,7 @@ class Administration(io.LoopBound):
         reply = await self._connection.call(
             calls.MEMBER_ADD, request, safe=False, timeout_s=timeout_s
         )
-        return dataclasses.replace(calls.member(reply.member), join_secret=reply.join_secret)
+        return calls.member(reply.member, reply.join_secret)
 
     async def promote_member(
         self, member: int | str, *, wait: bool = False, timeout_s: float | None = None
