@@ -4,6 +4,8 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from google.protobuf.message import Message
+
 from coordinator_client import errors
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._model import calls
@@ -94,13 +96,14 @@ class Accounts(io.LoopBound):
 
         A user `root` with the role `root` must already exist.
         """
-        await self._change(calls.AUTH_ENABLE, auth_pb2.AuthEnableRequest())
+        await self._change(auth_pb2.AuthEnableRequest())
 
     async def disable_auth(self) -> None:
         """Turns authentication off: every client may do everything."""
-        await self._change(calls.AUTH_DISABLE, auth_pb2.AuthDisableRequest())
+        await self._change(auth_pb2.AuthDisableRequest())
 
-    async def _change(self, method: Method[Any, auth_pb2.AuthResponse], request: Any) -> None:
+    async def _change(self, request: Message) -> None:
+        method = calls.method_of(type(request), auth_pb2.AuthResponse)
         await self._connection.call(method, request, safe=False)
 
     # --- users ----------------------------------------------------------------------------------
@@ -117,12 +120,11 @@ class Accounts(io.LoopBound):
             password="" if password is None else _password(password),
             no_password=password is None,
         )
-        await self._change(calls.ADD_USER, request)
+        await self._change(request)
 
     async def delete_user(self, name: str) -> None:
         """Deletes a user. Raises NotFound if the user does not exist."""
-        request = auth_pb2.DeleteUserRequest(name=validation.text(name, "name"))
-        await self._change(calls.DELETE_USER, request)
+        await self._change(auth_pb2.DeleteUserRequest(name=validation.text(name, "name")))
 
     async def change_password(
         self, name: str, password: str, *, old_password: str | None = None
@@ -144,7 +146,7 @@ class Accounts(io.LoopBound):
         if own:
             login.expect_password(password)
         try:
-            await self._change(calls.CHANGE_PASSWORD, request)
+            await self._change(request)
         except errors.RequestRefused:
             login.expect_password("")
             raise
@@ -184,14 +186,14 @@ class Accounts(io.LoopBound):
         request = auth_pb2.GrantRoleRequest(
             user=validation.text(user, "user"), role=validation.text(role, "role")
         )
-        await self._change(calls.GRANT_ROLE, request)
+        await self._change(request)
 
     async def revoke_role(self, user: str, role: str) -> None:
         """Revokes a role from a user."""
         request = auth_pb2.RevokeRoleRequest(
             user=validation.text(user, "user"), role=validation.text(role, "role")
         )
-        await self._change(calls.REVOKE_ROLE, request)
+        await self._change(request)
 
     # --- API tokens -----------------------------------------------------------------------------
 
@@ -215,8 +217,7 @@ class Accounts(io.LoopBound):
 
     async def revoke_api_token(self, id: str) -> None:
         """Revokes an API token. Raises NotFound if no token has this id."""
-        request = auth_pb2.RevokeTokenRequest(id=validation.text(id, "id"))
-        await self._change(calls.REVOKE_TOKEN, request)
+        await self._change(auth_pb2.RevokeTokenRequest(id=validation.text(id, "id")))
 
     async def api_tokens(self) -> tuple[records.ApiToken, ...]:
         """Returns all API tokens, without their secrets, in ascending order of the id."""
@@ -232,13 +233,11 @@ class Accounts(io.LoopBound):
 
     async def add_role(self, name: str) -> None:
         """Adds a role that has no permissions yet. Raises AlreadyExists if a role with this name exists."""
-        request = auth_pb2.AddRoleRequest(name=validation.text(name, "name"))
-        await self._change(calls.ADD_ROLE, request)
+        await self._change(auth_pb2.AddRoleRequest(name=validation.text(name, "name")))
 
     async def delete_role(self, name: str) -> None:
         """Deletes a role, and revokes it from all users. Raises NotFound if the role does not exist."""
-        request = auth_pb2.DeleteRoleRequest(name=validation.text(name, "name"))
-        await self._change(calls.DELETE_ROLE, request)
+        await self._change(auth_pb2.DeleteRoleRequest(name=validation.text(name, "name")))
 
     async def get_role(self, name: str) -> records.Role:
         """Returns a role with its permissions. Raises NotFound if the role does not exist."""
@@ -297,22 +296,19 @@ class Accounts(io.LoopBound):
     ) -> None:
         role = validation.text(role, "role")
         if named.access != auth_pb2.ACCESS_READ_WRITE:
-            method: Method[Any, auth_pb2.AuthResponse] = (
-                calls.REVOKE_ACCESS if revoking else calls.GRANT_ACCESS
-            )
+            kind = auth_pb2.RevokeAccessRequest if revoking else auth_pb2.GrantAccessRequest
             try:
-                return await self._change(method, method.request(role=role, permission=named))
+                return await self._change(kind(role=role, permission=named))
             except errors.RequestRefused as error:
                 if error.reason != "OLD_VERSION":
                     raise
             if not await self._needs_whole_change(role, named, revoking=revoking):
                 return None
         if revoking:
-            request = auth_pb2.RevokePermissionRequest(role=role, selector=named.selector)
-            return await self._change(calls.REVOKE_PERMISSION, request)
-        return await self._change(
-            calls.GRANT_PERMISSION, auth_pb2.GrantPermissionRequest(role=role, permission=named)
-        )
+            return await self._change(
+                auth_pb2.RevokePermissionRequest(role=role, selector=named.selector)
+            )
+        return await self._change(auth_pb2.GrantPermissionRequest(role=role, permission=named))
 
     async def _needs_whole_change(
         self, role: str, named: auth_pb2.Permission, *, revoking: bool
