@@ -10,10 +10,9 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
 from coordctl.processes import die_with_parent
@@ -192,9 +191,6 @@ class Nodes(Sequence[Node]):
     def __getitem__(self, index: int) -> Node:  # type: ignore[override]  # slices are not supported
         return self._nodes[index]
 
-    def __iter__(self) -> Iterator[Node]:
-        return iter(self._nodes)
-
     @property
     def endpoints(self) -> list[str]:
         """The addresses at which the nodes serve clients."""
@@ -214,10 +210,7 @@ class Nodes(Sequence[Node]):
         for attempt in range(1, START_ATTEMPTS_MAX + 1):
             self._plan(attempt)
             try:
-                for node in self._nodes:
-                    node.start()
-                self.wait_ready()
-                return self
+                return self.start()
             except NodeError as error:
                 self.close()
                 if attempt == START_ATTEMPTS_MAX or "can't listen" not in str(error):
@@ -283,12 +276,7 @@ class Nodes(Sequence[Node]):
     def __enter__(self) -> Self:
         return self.start()
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *exception: object) -> None:
         self.close()
 
     def _check_identity(self, client: Client) -> None:

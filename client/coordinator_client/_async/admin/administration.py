@@ -91,10 +91,10 @@ class Administration(io.LoopBound):
                 )
                 return calls.member(reply.member)
             except errors.RequestRefused as error:
-                pause_s = PROMOTE_PAUSE_S
-                if not wait or not is_behind(error) or io.now_s() + pause_s >= deadline_s:
+                behind = error.reason == "LEARNER_BEHIND"
+                if not (wait and behind) or io.now_s() + PROMOTE_PAUSE_S >= deadline_s:
                     raise
-            await self._connection.pause(pause_s)
+            await self._connection.pause(PROMOTE_PAUSE_S)
 
     async def remove_member(
         self, member: int | str, *, force: bool = False, timeout_s: float | None = None
@@ -250,11 +250,6 @@ def named(members: Sequence[records.Member], member: int | str) -> records.Membe
 
 def _absent(member: str) -> errors.NotFound:
     return errors.NotFound(f"there is no member {member}", "MEMBER_NOT_FOUND")
-
-
-def is_behind(error: errors.RequestRefused) -> bool:
-    """Whether a learner was not promoted because it has not caught up yet."""
-    return error.reason == "LEARNER_BEHIND"
 
 
 async def _next_part(

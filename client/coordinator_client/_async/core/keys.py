@@ -242,23 +242,17 @@ class KeySpace(io.LoopBound):
         `name.encode(errors="surrogateescape")` returns their bytes.
         """
         prefix = validation.to_bytes(path, "path").rstrip(b"/") + b"/"
-        names: set[bytes] = set()
-        start_after = b""
-        while True:
-            page = await self.range(
-                prefix,
-                prefix=True,
-                delimiter=b"/",
-                keys_only=True,
-                revision=revision,
-                local=local,
-                min_revision=revision,
-                start_after=start_after,
-            )
-            names.update(calls.child_names(prefix, page))
-            if not page.more or not page.last:
-                return tuple(name.decode(errors="surrogateescape") for name in sorted(names))
-            revision, start_after = page.revision, page.last
+        found = await self.range(
+            prefix,
+            prefix=True,
+            delimiter=b"/",
+            keys_only=True,
+            revision=revision,
+            local=local,
+            min_revision=revision,
+        )
+        names = sorted(calls.child_names(prefix, found))
+        return tuple(name.decode(errors="surrogateescape") for name in names)
 
     async def put(
         self,

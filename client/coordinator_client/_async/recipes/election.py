@@ -11,7 +11,6 @@ from coordinator_client._async.core.blocks import Closing, Iterating
 from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.watch import Watch
 from coordinator_client._async.recipes.lock import BaseLock, put_guarded, still_held
-from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
@@ -173,10 +172,8 @@ class Election(BaseLock):
 
     async def leader(self) -> Leader | None:
         """Returns the current leader; None if there is no candidate."""
-        candidates: list[model.KeyValue] = []
-        async for kv in self._queue.keys.range_all(self._queue.prefix, prefix=True):
-            candidates.append(kv)
-        return leader_of(candidates)
+        candidates = self._queue.keys.range_all(self._queue.prefix, prefix=True)
+        return leader_of([kv async for kv in candidates])
 
     def observe(self) -> Leaders:
         """Returns a new iterator that yields the election's current leader, and then each new leader."""

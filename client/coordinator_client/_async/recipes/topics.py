@@ -4,12 +4,10 @@ import contextlib
 import re
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.core.blocks import Closing, Iterating
-from coordinator_client._async.core.connection import Connection
 from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.watch import Watch
@@ -44,15 +42,11 @@ class Topic(io.LoopBound):
     def __init__(
         self,
         keys: KeySpace,
-        connection: Connection,
         name: str,
         keep: int | None,
         keep_s: float | None,
-        *,
-        sessions_for: SessionsFor | None = None,
+        sessions_for: SessionsFor,
     ) -> None:
-        # A client passes `sessions_for`, so that all its objects for one topic share their sessions.
-        sessions_for = sessions_for or partial(TopicSessions, connection, keys._writes)
         self._keys = keys
         self._name = validation.name(name, "topic")
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
