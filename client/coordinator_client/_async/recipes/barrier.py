@@ -1,7 +1,6 @@
 """Barriers: programs wait at a barrier until it is opened, or until all participants have arrived."""
 
 from collections.abc import Callable
-from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
@@ -10,30 +9,21 @@ from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.key_changes import await_change
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.session import Session
+from coordinator_client._async.recipes.named import Named
 from coordinator_client._model.compares import Key, Prefix
 from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
 from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
-from coordinator_client._transport import io_async as io
 from coordinator_common import validation
 
 
-class Barrier(io.LoopBound):
+class Barrier(Named):
     """A barrier that some programs close and open, and others wait at; made by `Client.barrier`.
 
     The barrier is closed, so that programs have to wait, while the key /barriers/<name> exists.
     """
 
     def __init__(self, keys: KeySpace, name: str) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "barrier")
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the barrier."""
-        return self._name
+        super().__init__(keys, name, "barrier")
 
     @property
     def key(self) -> str:
@@ -80,7 +70,7 @@ class Barrier(io.LoopBound):
                 raise errors.DeadlineExceeded(f"{self.key} was closed for {timeout_s} s")
 
 
-class DoubleBarrier(io.LoopBound):
+class DoubleBarrier(Named):
     """A barrier that a number of programs enter together and leave together; made by `Client.double_barrier`.
 
     Use it as a context manager, or call `enter` and `leave`. Each participant needs its own `DoubleBarrier` object,
@@ -91,8 +81,7 @@ class DoubleBarrier(io.LoopBound):
     def __init__(
         self, keys: KeySpace, name: str, count: int, make_session: Callable[[], Session]
     ) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "barrier")
+        super().__init__(keys, name, "barrier")
         self._count = validation.whole(count, "count", at_least=1)
         self._make_session = make_session
         self._session: Session | None = None
@@ -102,11 +91,6 @@ class DoubleBarrier(io.LoopBound):
     def __repr__(self) -> str:
         state = "inside" if self._round else "outside"
         return f"<{type(self).__name__} {self._name} for {self._count}: {state}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the barrier."""
-        return self._name
 
     @property
     def count(self) -> int:
@@ -122,12 +106,7 @@ class DoubleBarrier(io.LoopBound):
         await self.enter()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, kind: object, *exception: object) -> None:
         if kind is None:
             await self.leave()
         else:

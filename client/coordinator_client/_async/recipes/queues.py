@@ -9,7 +9,6 @@ import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
@@ -21,6 +20,7 @@ from coordinator_client._async.core.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.core.txn import Txn
 from coordinator_client._async.core.writes import NoNumber, RepeatableWrites
 from coordinator_client._async.recipes.line import PATIENCE_S, Line
+from coordinator_client._async.recipes.named import Named
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import (
     Delete,
@@ -53,15 +53,14 @@ class _FreeItems:
     """The last key that was read, if more items follow it; otherwise empty."""
 
 
-class ItemQueue(io.LoopBound):
+class ItemQueue(Named):
     """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
     _root = "/queues/"
     _with_priority = False
 
     def __init__(self, keys: KeySpace, name: str, line_at: Callable[[str], Line]) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "queue")
+        super().__init__(keys, name, "queue")
         self._layout = Layout(f"{self._root}{name}/")
         self._line = line_at(self.prefix)
         """The waiting consumers of this client, of which only the first watches. Its `seen` is the last read."""
@@ -71,14 +70,6 @@ class ItemQueue(io.LoopBound):
 
         Maps the random value that was written to the claim's key to the id of the claimed item.
         """
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the queue."""
-        return self._name
 
     @property
     def prefix(self) -> str:
@@ -457,12 +448,7 @@ class Claim(io.LoopBound):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, kind: object, *exception: object) -> None:
         if self._ended:
             return
         if kind is None:

@@ -11,6 +11,7 @@ from coordinator_client._async.core.blocks import Closing, Iterating
 from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.keys import KeySpace
 from coordinator_client._async.core.watch import Watch
+from coordinator_client._async.recipes.named import Named
 from coordinator_client._async.recipes.topic_sessions import TopicSessions
 from coordinator_client._model.values import EventBatch
 from coordinator_client._model.watch_cursor import position_ahead
@@ -22,14 +23,13 @@ from coordinator_client._recipes.topic_messages import (
     position_of,
     revision_of,
 )
-from coordinator_client._transport import io_async as io
 from coordinator_common import validation
 
 SessionsFor = Callable[[str, float], TopicSessions]
 """A function that returns the sessions for a topic's name and its `keep_s`."""
 
 
-class Topic(io.LoopBound):
+class Topic(Named):
     """An ordered sequence of messages that the cluster stores for a while; made by `Client.topic`.
 
     Each message is stored in a key, so it is as durable as any other write. Every reader gets every message.
@@ -47,22 +47,13 @@ class Topic(io.LoopBound):
         keep_s: float | None,
         sessions_for: SessionsFor,
     ) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "topic")
+        super().__init__(keys, name, "topic")
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
         self._sessions = (
             None
             if keep_s is None
             else sessions_for(self._name, validation.timeout(keep_s, "keep_s"))
         )
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the topic."""
-        return self._name
 
     @property
     def prefix(self) -> str:
