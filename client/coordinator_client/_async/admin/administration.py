@@ -79,8 +79,8 @@ class Administration(io.LoopBound):
 
         With `wait`, the call keeps trying until the learner has caught up, for at most `timeout_s` seconds.
         """
-        timeout_s = self._connection.timeout_s if timeout_s is None else timeout_s
-        deadline_s = io.now_s() + validation.timeout(timeout_s)
+        timeout_s = self._connection.call_timeout_s(timeout_s)
+        deadline_s = io.now_s() + timeout_s
         wait = validation.flag(wait, "wait")
         request = cluster_pb2.MemberPromoteRequest(id=await self._id_of(member, timeout_s))
         while True:
@@ -171,9 +171,7 @@ class Administration(io.LoopBound):
         callbacks.check(progress=progress)
         target = Path(path)
         snapshots.check_target(target)
-        timeout_s = validation.timeout(
-            self._connection.timeout_s if timeout_s is None else timeout_s
-        )
+        timeout_s = self._connection.call_timeout_s(timeout_s)
         if self._connection.login.has_credentials:
             # This call logs in again if necessary, so that the stream below starts with a valid token.
             await self._connection.call(calls.TXN, calls.LINEARIZABLE_PROBE, safe=True)
