@@ -24,6 +24,8 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
+import msgspec
+
 from coordinator_client._process.clock import LAST_LOOK_S, PauseAwareTimeout, overslept
 from coordinator_client.pb import session_pb2
 
@@ -111,38 +113,25 @@ class PresumedLifetime(Lifetime):
             self._on_confirmed()
 
 
-class _Entry:
+class _Entry(msgspec.Struct, eq=False):
     """The scheduling state of one session."""
 
-    __slots__ = (
-        "added_after",
-        "due_s",
-        "last_look_s",
-        "life",
-        "pending",
-        "queued_s",
-        "repeat",
-        "tied",
-        "untied",
-    )
-
-    def __init__(self, life: Lifetime, due_s: float, tied: bool, added_after: int) -> None:
-        self.added_after = added_after
-        """The sequence number of the last message that was sent before the session was added."""
-        self.life = life
-        self.due_s = due_s
-        """When the next keep-alive is due."""
-        self.pending = False
-        """Whether a keep-alive was sent and not answered yet."""
-        self.last_look_s = 0.0
-        """The deadline for reading a pending answer, if the TTL ran out while the program was paused; otherwise 0."""
-        self.repeat = False
-        """Whether another keep-alive is due as soon as the pending one is answered."""
-        self.tied = tied
-        self.untied = tied
-        """Whether the first keep-alive, which ties the session to its stream, is still to be sent at once and alone."""
-        self.queued_s = math.inf
-        """The time of the session's current item in the heap; infinity if it has none."""
+    life: Lifetime
+    due_s: float
+    """When the next keep-alive is due."""
+    tied: bool
+    added_after: int
+    """The sequence number of the last message that was sent before the session was added."""
+    untied: bool
+    """Whether the first keep-alive, which ties the session to its stream, is still to be sent at once and alone."""
+    pending: bool = False
+    """Whether a keep-alive was sent and not answered yet."""
+    last_look_s: float = 0.0
+    """The deadline for reading a pending answer, if the TTL ran out while the program was paused; otherwise 0."""
+    repeat: bool = False
+    """Whether another keep-alive is due as soon as the pending one is answered."""
+    queued_s: float = math.inf
+    """The time of the session's current item in the heap; infinity if it has none."""
 
     @property
     def lost_s(self) -> float:
@@ -245,7 +234,7 @@ class KeepAliveSchedule:
         """
         before_s = self._next_s()
         due_s = now_s if tied else now_s + life.until_next_s(now_s)
-        entry = self._entries[session_id] = _Entry(life, due_s, tied, self._sent_count)
+        entry = self._entries[session_id] = _Entry(life, due_s, tied, self._sent_count, untied=tied)
         self._queue(session_id, entry)
         return entry.queued_s < before_s
 

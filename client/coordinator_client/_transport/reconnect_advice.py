@@ -68,15 +68,6 @@ SILENCE_GAP_S = 1.0
 class ReconnectAdvice:
     """The spread and the learners that the nodes have advised. All times are in seconds, on one monotonic clock."""
 
-    __slots__ = (
-        "_return_at_s",
-        "_settle_at_s",
-        "_silent_since_s",
-        "_silent_until_s",
-        "learners",
-        "spread_s",
-    )
-
     def __init__(self) -> None:
         self.spread_s = 0.0
         self.learners: tuple[str, ...] = ()
@@ -95,16 +86,9 @@ class ReconnectAdvice:
     def expects_delays(self) -> bool:
         """Whether a node that answers late is probably just busy.
 
-        If so, new connections and further requests would only add to its load.
-        """
-        return self.spread_s > 0
-
-    @property
-    def keep_alives_first(self) -> bool:
-        """Whether watches delay their resumption while the client's keep-alives are unanswered or answered late.
-
-        Keep-alives go first because resuming all watches takes the nodes several times as long as renewing all
-        sessions.
+        If so, new connections and further requests would only add to its load. Watches then delay their resumption
+        while the client's keep-alives are unanswered or answered late, because resuming all watches takes the nodes
+        several times as long as renewing all sessions.
         """
         return self.spread_s > 0
 
