@@ -4,6 +4,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from coordinator_client._model.pending import Pending
 from coordinator_client._model.values import Cause, EventBatch, KeyValue
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
@@ -142,7 +143,7 @@ def end_of_prefix(prefix: bytes) -> bytes | None:
     return None if end == b"\0" else end
 
 
-class CacheChangeBuffer:
+class CacheChangeBuffer(Pending[CacheChange]):
     """Changes that a reader has not taken yet, combined to at most one for each key."""
 
     def __init__(self, known: Iterable[KeyValue], revision: int) -> None:
@@ -156,9 +157,3 @@ class CacheChangeBuffer:
             self._pending[change.key] = CacheChange(
                 change.key, change.kv, prev, change.revision, change.cause
             )
-
-    def take(self) -> CacheChange | None:
-        """Removes and returns the oldest change; None if there is none."""
-        for key in self._pending:
-            return self._pending.pop(key)
-        return None

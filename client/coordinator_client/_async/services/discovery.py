@@ -199,9 +199,7 @@ class ServiceView(LiveView[Change]):
         """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         self._check_filled()
         with self._mutex:
-            reader = Changes(self, ChangeBuffer(self._table.instances))
-            self._readers.add(reader)
-            return reader
+            return Changes(self, ChangeBuffer(self._table.instances))
 
     async def wait_for(self, n: int, timeout_s: float | None = None) -> tuple[Instance, ...]:
         """Waits until there are at least `n` instances, and returns all instances.
@@ -301,8 +299,4 @@ class ServicesView(LiveView[Change]):
         """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         self._check_filled()
         with self._mutex:
-            reader = Changes(
-                self, ChangeBuffer(chain.from_iterable(self._tables.services.values()))
-            )
-            self._readers.add(reader)
-            return reader
+            return Changes(self, ChangeBuffer(chain.from_iterable(self._tables.services.values())))

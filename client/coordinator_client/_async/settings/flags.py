@@ -21,6 +21,7 @@ from coordinator_client._async.settings.flag_use import UseReporter
 from coordinator_client._async.views.live_view import JOIN_TIMEOUT_S, LiveView, OnError, Reader
 from coordinator_client._async.views.progress import Progress
 from coordinator_client._async.views.view_saver import ViewSaver
+from coordinator_client._model.pending import Pending
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._transport import io_async as io
@@ -54,24 +55,6 @@ COMPARED_MAX = 1_000
 NO_ATTRIBUTES: Mapping[str, Any] = {}
 ID_TYPES = frozenset({str, int, UUID, type(None)})
 """The usual types of a user's id, whose values need no check."""
-
-
-class FlagNames:
-    """The buffer of a `FlagChanges` iterator: the names of changed flags that it has yet to return, each only once."""
-
-    def __init__(self) -> None:
-        self._pending: dict[str, None] = {}
-
-    def add(self, change: str) -> None:
-        """Adds a name."""
-        self._pending[change] = None
-
-    def take(self) -> str | None:
-        """Removes and returns the oldest name; None if there is none."""
-        for name in self._pending:
-            del self._pending[name]
-            return name
-        return None
 
 
 class FlagChanges(Reader[str]):
@@ -484,9 +467,7 @@ class Flags(LiveView[str]):
     def changes(self) -> FlagChanges:
         """Returns a new iterator that yields the name of each flag that changes from now on."""
         with self._mutex:
-            reader = FlagChanges(self, FlagNames())
-            self._readers.add(reader)
-            return reader
+            return FlagChanges(self, Pending())
 
     async def close(self) -> None:
         """Ends the updates; evaluations keep using the last known flags."""
