@@ -10,14 +10,9 @@ import grpc
 import grpc.aio
 
 from coordinator_client._process import grpc_start, traces
-from coordinator_client._transport.failures import (
-    CANCELED,
-    CallFailed,
-    Code,
-    Failure,
-)
+from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.flow import UNKNOWN
-from coordinator_client._transport.grpcio_failures import SEND_FAILED_PREFIX, failure_from_grpcio
+from coordinator_client._transport.grpcio_failures import SEND_FAILED_PREFIX, failure_of
 from coordinator_client._transport.interface import Metadata, Receiver
 from coordinator_common.grpc_channel import open_channel
 from coordinator_common.grpc_options import (
@@ -35,11 +30,6 @@ loop is closed before that, the program's next loop logs a traceback.
 """
 STATUS_WAIT_S, STATUS_POLL_S = 0.5, 0.005
 """How long a stream waits for the node's status after a write has failed, and how often it checks."""
-
-
-def _failure(error: grpc.aio.AioRpcError) -> Failure:
-    trailing = [(str(key), value) for key, value in error.trailing_metadata() or ()]
-    return failure_from_grpcio(Code.__members__[error.code().name], error.details(), trailing)
 
 
 class GrpcioTransport:
@@ -105,7 +95,7 @@ class GrpcioTransport:
             reply: bytes = await invoke(request, timeout=timeout_s, metadata=metadata)
             return reply
         except grpc.aio.AioRpcError as error:
-            raise CallFailed(_failure(error)) from error
+            raise CallFailed(failure_of(error)) from error
         except grpc.aio.UsageError as error:
             raise CallFailed(CANCELED) from error
         except asyncio.CancelledError as error:
@@ -175,7 +165,7 @@ class GrpcioStream:
                 self._receiver.receive(message)
                 await self._running.wait()
         except grpc.aio.AioRpcError as error:
-            end = _failure(error)
+            end = failure_of(error)
         except asyncio.CancelledError:
             if not self._call.cancelled():
                 raise

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import Any
 
 from coordinator_client._transport.failures import NOT_ROUTED, Code, Failure, failure_from
 from coordinator_common.unreached import read_grpcio
@@ -26,3 +27,10 @@ def failure_from_grpcio(
         text, obstacle = read_grpcio(failure.message)
         return replace(failure, message=text, obstacle=obstacle)
     return failure
+
+
+def failure_of(error: Any) -> Failure:
+    """Returns the `Failure` for an exception of grpcio, which is both an RpcError and a Call."""
+    trailing = [(str(key), value) for key, value in error.trailing_metadata() or ()]
+    code = Code[error.code().name] if error.code() else Code.UNKNOWN
+    return failure_from_grpcio(code, error.details(), trailing)

@@ -370,47 +370,42 @@ def _full_tag_fault(value: object) -> str | None:
     return f"{shown(value)} is not text of at most {FULL_TAG_SIZE_MAX} printable characters"
 
 
-def _ports_fault(value: object) -> str | None:
+def _named_fault(
+    value: object, kind: str, count_max: int, fault_of: Callable[[object], str | None]
+) -> str | None:
     if not isinstance(value, Mapping):
-        return f"{shown(value)} is not a mapping of names to ports"
-    if len(value) > PORTS_MAX:
-        return f"has {len(value)} entries, more than {PORTS_MAX}"
-    for name, port in value.items():
-        number, protocol = port, None
-        if isinstance(port, Mapping):
-            number, protocol = port.get("port"), port.get("protocol")
+        return f"{shown(value)} is not a mapping of names to {kind}"
+    if len(value) > count_max:
+        return f"has {len(value)} entries, more than {count_max}"
+    for name, each in value.items():
         if (fault := label_fault(name)) is not None:
             return f"has a name that breaks the rules: {fault}"
-        if (fault := port_fault(number)) is not None:
+        if (fault := fault_of(each)) is not None:
             return f"{name}: {fault}"
-        if protocol is not None and (fault := label_fault(protocol)) is not None:
-            return f"{name}: the protocol {fault}"
     return None
 
 
-def _checks_fault(value: object) -> str | None:
-    if not isinstance(value, Mapping):
-        return f"{shown(value)} is not a mapping of names to checks"
-    if len(value) > CHECKS_MAX:
-        return f"has {len(value)} entries, more than {CHECKS_MAX}"
-    for name, check in value.items():
-        if (fault := label_fault(name)) is not None:
-            return f"has a name that breaks the rules: {fault}"
-        if not isinstance(check, Mapping):
-            return f"{name}: {shown(check)} is not a mapping"
-    return None
+def _named_port_fault(port: object) -> str | None:
+    if not isinstance(port, Mapping):
+        return port_fault(port)
+    fault = None if port.get("protocol") is None else label_fault(port["protocol"])
+    return port_fault(port.get("port")) or (fault and f"the protocol {fault}")
+
+
+def _check_fault(check: object) -> str | None:
+    return None if isinstance(check, Mapping) else f"{shown(check)} is not a mapping"
 
 
 _FIELDS: dict[str, Callable[[object], str | None]] = {
     "address": address_fault,
     "port": port_fault,
     "metadata": _metadata_fault,
-    "ports": _ports_fault,
+    "ports": lambda value: _named_fault(value, "ports", PORTS_MAX, _named_port_fault),
     "tags": _tags_fault,
     "weight": _weight_fault,
     "zone": label_fault,
     "version": label_fault,
-    "checks": _checks_fault,
+    "checks": lambda value: _named_fault(value, "checks", CHECKS_MAX, _check_fault),
 }
 _FULL_FIELDS = _FIELDS | {"metadata": full_metadata_fault, "tags": full_tags_fault}
 _REQUIRED = ("address", "port")
