@@ -9,11 +9,6 @@ from typing import Any, ClassVar
 
 import msgspec
 
-LISTING_TRUTH = (
-    "nothing has been fetched yet, so this is neither true nor false: read it in a loop, or use "
-    "range(…), whose result is true if there is any key"
-)
-
 
 class KeyValue(msgspec.Struct, frozen=True, gc=False):
     """One version of one key.

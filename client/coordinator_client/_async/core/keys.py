@@ -2,6 +2,7 @@
 
 import builtins
 from collections.abc import AsyncGenerator, Callable
+from typing import NoReturn
 
 from coordinator_client import errors
 from coordinator_client._async.core import callbacks
@@ -32,6 +33,29 @@ def _continue_after(request: kv_pb2.RangeRequest, page: model.RangeResult) -> No
     """Changes a request so that it returns the next page, at the same revision."""
     request.revision = request.min_revision = page.revision
     request.start_after = page.last
+
+
+class Listing[Item]:
+    """An iterator over items that are fetched page by page."""
+
+    def __init__(self, items: AsyncGenerator[Item]) -> None:
+        self._items = items
+
+    def __aiter__(self) -> AsyncGenerator[Item]:
+        return self._items
+
+    async def __anext__(self) -> Item:
+        return await self._items.__anext__()
+
+    async def aclose(self) -> None:
+        """Ends the iteration early."""
+        await self._items.aclose()
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError(
+            "nothing has been fetched yet, so this is neither true nor false: read it in a loop, or use "
+            "range(…), whose result is true if there is any key"
+        )
 
 
 class KeySpace(io.LoopBound):
@@ -165,7 +189,7 @@ class KeySpace(io.LoopBound):
         keys_only: bool = False,
         local: bool = False,
         page_size: int = 1000,
-    ) -> io.Listing[model.KeyValue]:
+    ) -> Listing[model.KeyValue]:
         """Iterates over all matching keys as they were at one revision, fetching them in pages.
 
         All pages are read at one revision. Raises Compacted if that revision is compacted during the iteration, and
@@ -192,7 +216,7 @@ class KeySpace(io.LoopBound):
                     return
                 _continue_after(request, page)
 
-        return io.Listing(items())
+        return Listing(items())
 
     async def history(
         self,
