@@ -462,9 +462,7 @@ class Client(
         returns the proxies instead. Pass `proxies=False` to get the instances themselves.
         """
         prefix = layout.service_prefix(service)
-        kvs = []
-        for kv in self.range_all(prefix, prefix=True, local=local):
-            kvs.append(kv)
+        kvs = [kv for kv in self.range_all(prefix, prefix=True, local=local)]
         return service_table.read_instances(service, kvs, validation.flag(proxies, "proxies"))
 
     def set_instance_state(self, service: str, id: str, status: str, note: str = "") -> None:
@@ -678,9 +676,7 @@ class Client(
         object's `publish` trims the topic to `keep` messages, and `keep_s` applies only to the messages that this
         object publishes.
         """
-        return topics.Topic(
-            self, self._connection, name, keep, keep_s, sessions_for=self._topic_sessions
-        )
+        return topics.Topic(self, name, keep, keep_s, self._topic_sessions)
 
     # --- the cluster ----------------------------------------------------------------------------
 

@@ -5,6 +5,8 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from google.protobuf.message import Message
+
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method
@@ -95,13 +97,14 @@ class Accounts(io.LoopBound):
 
         A user `root` with the role `root` must already exist.
         """
-        self._change(calls.AUTH_ENABLE, auth_pb2.AuthEnableRequest())
+        self._change(auth_pb2.AuthEnableRequest())
 
     def disable_auth(self) -> None:
         """Turns authentication off: every client may do everything."""
-        self._change(calls.AUTH_DISABLE, auth_pb2.AuthDisableRequest())
+        self._change(auth_pb2.AuthDisableRequest())
 
-    def _change(self, method: Method[Any, auth_pb2.AuthResponse], request: Any) -> None:
+    def _change(self, request: Message) -> None:
+        method = calls.method_of(type(request), auth_pb2.AuthResponse)
         self._connection.call(method, request, safe=False)
 
     # --- users ----------------------------------------------------------------------------------
@@ -118,12 +121,11 @@ class Accounts(io.LoopBound):
             password="" if password is None else _password(password),
             no_password=password is None,
         )
-        self._change(calls.ADD_USER, request)
+        self._change(request)
 
     def delete_user(self, name: str) -> None:
         """Deletes a user. Raises NotFound if the user does not exist."""
-        request = auth_pb2.DeleteUserRequest(name=validation.text(name, "name"))
-        self._change(calls.DELETE_USER, request)
+        self._change(auth_pb2.DeleteUserRequest(name=validation.text(name, "name")))
 
     def change_password(self, name: str, password: str, *, old_password: str | None = None) -> None:
         """Gives a user a new password, and ends the user's logins. This client logs in again by itself.
@@ -143,7 +145,7 @@ class Accounts(io.LoopBound):
         if own:
             login.expect_password(password)
         try:
-            self._change(calls.CHANGE_PASSWORD, request)
+            self._change(request)
         except errors.RequestRefused:
             login.expect_password("")
             raise
@@ -181,14 +183,14 @@ class Accounts(io.LoopBound):
         request = auth_pb2.GrantRoleRequest(
             user=validation.text(user, "user"), role=validation.text(role, "role")
         )
-        self._change(calls.GRANT_ROLE, request)
+        self._change(request)
 
     def revoke_role(self, user: str, role: str) -> None:
         """Revokes a role from a user."""
         request = auth_pb2.RevokeRoleRequest(
             user=validation.text(user, "user"), role=validation.text(role, "role")
         )
-        self._change(calls.REVOKE_ROLE, request)
+        self._change(request)
 
     # --- API tokens -----------------------------------------------------------------------------
 
@@ -212,8 +214,7 @@ class Accounts(io.LoopBound):
 
     def revoke_api_token(self, id: str) -> None:
         """Revokes an API token. Raises NotFound if no token has this id."""
-        request = auth_pb2.RevokeTokenRequest(id=validation.text(id, "id"))
-        self._change(calls.REVOKE_TOKEN, request)
+        self._change(auth_pb2.RevokeTokenRequest(id=validation.text(id, "id")))
 
     def api_tokens(self) -> tuple[records.ApiToken, ...]:
         """Returns all API tokens, without their secrets, in ascending order of the id."""
@@ -229,13 +230,11 @@ class Accounts(io.LoopBound):
 
     def add_role(self, name: str) -> None:
         """Adds a role that has no permissions yet. Raises AlreadyExists if a role with this name exists."""
-        request = auth_pb2.AddRoleRequest(name=validation.text(name, "name"))
-        self._change(calls.ADD_ROLE, request)
+        self._change(auth_pb2.AddRoleRequest(name=validation.text(name, "name")))
 
     def delete_role(self, name: str) -> None:
         """Deletes a role, and revokes it from all users. Raises NotFound if the role does not exist."""
-        request = auth_pb2.DeleteRoleRequest(name=validation.text(name, "name"))
-        self._change(calls.DELETE_ROLE, request)
+        self._change(auth_pb2.DeleteRoleRequest(name=validation.text(name, "name")))
 
     def get_role(self, name: str) -> records.Role:
         """Returns a role with its permissions. Raises NotFound if the role does not exist."""
@@ -290,11 +289,9 @@ class Accounts(io.LoopBound):
     def _change_access(self, role: str, named: auth_pb2.Permission, *, revoking: bool) -> None:
         role = validation.text(role, "role")
         if named.access != auth_pb2.ACCESS_READ_WRITE:
-            method: Method[Any, auth_pb2.AuthResponse] = (
-                calls.REVOKE_ACCESS if revoking else calls.GRANT_ACCESS
-            )
+            kind = auth_pb2.RevokeAccessRequest if revoking else auth_pb2.GrantAccessRequest
             try:
-                return self._change(method, method.request(role=role, permission=named))
+                return self._change(kind(role=role, permission=named))
             except errors.RequestRefused as error:
                 signals.pass_on()
                 if error.reason != "OLD_VERSION":
@@ -302,11 +299,10 @@ class Accounts(io.LoopBound):
             if not self._needs_whole_change(role, named, revoking=revoking):
                 return None
         if revoking:
-            request = auth_pb2.RevokePermissionRequest(role=role, selector=named.selector)
-            return self._change(calls.REVOKE_PERMISSION, request)
-        return self._change(
-            calls.GRANT_PERMISSION, auth_pb2.GrantPermissionRequest(role=role, permission=named)
-        )
+            return self._change(
+                auth_pb2.RevokePermissionRequest(role=role, selector=named.selector)
+            )
+        return self._change(auth_pb2.GrantPermissionRequest(role=role, permission=named))
 
     def _needs_whole_change(self, role: str, named: auth_pb2.Permission, *, revoking: bool) -> bool:
         """Returns whether an older node must change the whole permission. Raises an error if that is not safe."""

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import os
 from collections.abc import Callable, Sequence
@@ -68,7 +67,7 @@ class Administration(io.LoopBound):
             peer_address=validation.text(peer_address, "peer_address"),
         )
         reply = self._connection.call(calls.MEMBER_ADD, request, safe=False, timeout_s=timeout_s)
-        return dataclasses.replace(calls.member(reply.member), join_secret=reply.join_secret)
+        return calls.member(reply.member, reply.join_secret)
 
     def promote_member(
         self, member: int | str, *, wait: bool = False, timeout_s: float | None = None
@@ -77,8 +76,8 @@ class Administration(io.LoopBound):
 
         With `wait`, the call keeps trying until the learner has caught up, for at most `timeout_s` seconds.
         """
-        timeout_s = self._connection.timeout_s if timeout_s is None else timeout_s
-        deadline_s = io.now_s() + validation.timeout(timeout_s)
+        timeout_s = self._connection.call_timeout_s(timeout_s)
+        deadline_s = io.now_s() + timeout_s
         wait = validation.flag(wait, "wait")
         request = cluster_pb2.MemberPromoteRequest(id=self._id_of(member, timeout_s))
         while True:
@@ -90,10 +89,10 @@ class Administration(io.LoopBound):
                 return calls.member(reply.member)
             except errors.RequestRefused as error:
                 signals.pass_on()
-                pause_s = PROMOTE_PAUSE_S
-                if not wait or not is_behind(error) or io.now_s() + pause_s >= deadline_s:
+                behind = error.reason == "LEARNER_BEHIND"
+                if not (wait and behind) or io.now_s() + PROMOTE_PAUSE_S >= deadline_s:
                     raise
-            self._connection.pause(pause_s)
+            self._connection.pause(PROMOTE_PAUSE_S)
 
     def remove_member(
         self, member: int | str, *, force: bool = False, timeout_s: float | None = None
@@ -170,9 +169,7 @@ class Administration(io.LoopBound):
         callbacks.check(progress=progress)
         target = Path(path)
         snapshots.check_target(target)
-        timeout_s = validation.timeout(
-            self._connection.timeout_s if timeout_s is None else timeout_s
-        )
+        timeout_s = self._connection.call_timeout_s(timeout_s)
         if self._connection.login.has_credentials:
             # This call logs in again if necessary, so that the stream below starts with a valid token.
             self._connection.call(calls.TXN, calls.LINEARIZABLE_PROBE, safe=True)
@@ -250,11 +247,6 @@ def named(members: Sequence[records.Member], member: int | str) -> records.Membe
 
 def _absent(member: str) -> errors.NotFound:
     return errors.NotFound(f"there is no member {member}", "MEMBER_NOT_FOUND")
-
-
-def is_behind(error: errors.RequestRefused) -> bool:
-    """Whether a learner was not promoted because it has not caught up yet."""
-    return error.reason == "LEARNER_BEHIND"
 
 
 def _next_part(

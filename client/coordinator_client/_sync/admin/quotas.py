@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from coordinator_client._model.calls import record_of
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client._transport import io_sync as io
 from coordinator_common import lazy, validation
@@ -91,4 +92,4 @@ class Quotas(io.LoopBound):
         else:
             address = self._connection.address_of(endpoint)
             reply = self._connection.call_endpoint(address, model.USAGE, request, timeout_s)
-        return tuple(map(model.usage_of, reply.users))
+        return tuple(record_of(model.Usage, each) for each in reply.users)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from types import EllipsisType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client._transport import io_sync as io
@@ -42,24 +42,21 @@ class Webhooks(io.LoopBound):
         `start_revision` is the first revision to deliver; by default the next revision. Only the result of this call
         contains the webhook's `secret`.
         """
-        given = {"prefix": prefix, "key": key, "service": service}
+        given: dict[str, Any] = {"prefix": prefix, "key": key, "service": service}
         selected = any(value not in (None, ...) for value in given.values())
         for name, value in given.items():
             if value in ("", b"") or (value is None and not selected):
                 raise InvalidArgument(
                     f"{name} is {validation.shown(value)}; for all keys, leave out prefix, key and service"
                 )
-        request = webhook_pb2.CreateWebhookRequest(
-            url=validation.text(url, "url"),
-            prefix=None
-            if prefix is None or prefix is ...
-            else validation.to_bytes(prefix, "prefix"),
-            key=None if key is None or key is ... else validation.to_bytes(key, "key"),
-            service=None
-            if service is None or service is ...
-            else validation.text(service, "service"),
-            start_revision=validation.whole(start_revision, "start_revision"),
-        )
+        url = validation.text(url, "url")
+        scope: dict[str, Any] = {
+            name: (validation.text if name == "service" else validation.to_bytes)(value, name)
+            for name, value in given.items()
+            if value is not None and value is not ...
+        }
+        start = validation.whole(start_revision, "start_revision")
+        request = webhook_pb2.CreateWebhookRequest(url=url, start_revision=start, **scope)
         reply = self._connection.call(model.CREATE, request, safe=False, timeout_s=timeout_s)
         return model.webhook_of(reply.webhook, reply.secret)
 

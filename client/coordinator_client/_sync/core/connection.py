@@ -484,6 +484,10 @@ class Connection:
                 "the client is closed: use it only inside its `with` block, or connect again"
             )
 
+    def call_timeout_s(self, timeout_s: float | None) -> float:
+        """Returns the timeout that the program has given for a call, or else the client's. Raises InvalidArgument."""
+        return self.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+
     def check_size(self, request: Message) -> None:
         """Raises LimitExceeded for a request that is too large for every node."""
         if request.ByteSize() > MESSAGE_SIZE_BYTES_MAX:
@@ -602,7 +606,7 @@ class Connection:
 
         `on_doubt` is called after each failed attempt that may have been applied, or may still be.
         """
-        timeout_s = self.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+        timeout_s = self.call_timeout_s(timeout_s)
         self.check_size(request)
         deadline_s = io.now_s() + timeout_s
         backoff = Backoff(len(self.endpoints))
@@ -774,7 +778,7 @@ class Connection:
         timeout_s: float | None = None,
     ) -> Reply:
         """Makes a read on one endpoint, once."""
-        timeout_s = self.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+        timeout_s = self.call_timeout_s(timeout_s)
         try:
             return self._call_as_user(endpoint, method, request, timeout_s)
         except CallFailed as failed:

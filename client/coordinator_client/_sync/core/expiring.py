@@ -16,7 +16,7 @@ from coordinator_client._sync.core.session import open_request
 from coordinator_client._sync.core.session_opening import GIVE_UP_TIMEOUT_S, open_session
 from coordinator_client._sync.core.writes import Writes
 from coordinator_client.pb import kv_pb2, session_pb2
-from coordinator_common import key_ttl, validation
+from coordinator_common import key_ttl
 
 METADATA = dict([key_ttl.MARK])
 ATTEMPTS_MAX = 3
@@ -35,7 +35,7 @@ def put_expiring(
     The key's session gets `metadata`, and its id is left in `request.session`.
     """
     opening = open_request(ttl_s, None, metadata)
-    timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+    timeout_s = connection.call_timeout_s(timeout_s)
     deadline = Deadline(timeout_s)
     for _ in range(ATTEMPTS_MAX):
         try:

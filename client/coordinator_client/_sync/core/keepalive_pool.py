@@ -72,7 +72,7 @@ class KeepAlivePool:
     def sessions_at_risk(self) -> bool:
         """Returns whether keep-alives go unanswered or are answered late, while the nodes report many clients."""
         with self._mutex:
-            return self._nodes.advice.keep_alives_first and any(each.at_risk for each in self.all)
+            return self._nodes.advice.expects_delays and any(each.at_risk for each in self.all)
 
     def hold_back(self, released: io.Flag, timeout_s: float) -> None:
         """Waits while sessions are at risk, at most `timeout_s` seconds. Setting `released` ends the wait early."""

@@ -3,6 +3,7 @@
 
 import builtins
 from collections.abc import Callable, Generator
+from typing import NoReturn
 
 from coordinator_client import errors
 from coordinator_client._model import calls
@@ -34,6 +35,29 @@ def _continue_after(request: kv_pb2.RangeRequest, page: model.RangeResult) -> No
     """Changes a request so that it returns the next page, at the same revision."""
     request.revision = request.min_revision = page.revision
     request.start_after = page.last
+
+
+class Listing[Item]:
+    """An iterator over items that are fetched page by page."""
+
+    def __init__(self, items: Generator[Item]) -> None:
+        self._items = items
+
+    def __iter__(self) -> Generator[Item]:
+        return self._items
+
+    def __next__(self) -> Item:
+        return self._items.__next__()
+
+    def close(self) -> None:
+        """Ends the iteration early."""
+        self._items.close()
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError(
+            "nothing has been fetched yet, so this is neither true nor false: read it in a loop, or use "
+            "range(…), whose result is true if there is any key"
+        )
 
 
 class KeySpace(io.LoopBound):
@@ -168,7 +192,7 @@ class KeySpace(io.LoopBound):
         keys_only: bool = False,
         local: bool = False,
         page_size: int = 1000,
-    ) -> io.Listing[model.KeyValue]:
+    ) -> Listing[model.KeyValue]:
         """Iterates over all matching keys as they were at one revision, fetching them in pages.
 
         All pages are read at one revision. Raises Compacted if that revision is compacted during the iteration, and
@@ -194,7 +218,7 @@ class KeySpace(io.LoopBound):
                     return
                 _continue_after(request, page)
 
-        return io.Listing(items())
+        return Listing(items())
 
     def history(
         self,
@@ -242,23 +266,17 @@ class KeySpace(io.LoopBound):
         `name.encode(errors="surrogateescape")` returns their bytes.
         """
         prefix = validation.to_bytes(path, "path").rstrip(b"/") + b"/"
-        names: set[bytes] = set()
-        start_after = b""
-        while True:
-            page = self.range(
-                prefix,
-                prefix=True,
-                delimiter=b"/",
-                keys_only=True,
-                revision=revision,
-                local=local,
-                min_revision=revision,
-                start_after=start_after,
-            )
-            names.update(calls.child_names(prefix, page))
-            if not page.more or not page.last:
-                return tuple(name.decode(errors="surrogateescape") for name in sorted(names))
-            revision, start_after = page.revision, page.last
+        found = self.range(
+            prefix,
+            prefix=True,
+            delimiter=b"/",
+            keys_only=True,
+            revision=revision,
+            local=local,
+            min_revision=revision,
+        )
+        names = sorted(calls.child_names(prefix, found))
+        return tuple(name.decode(errors="surrogateescape") for name in names)
 
     def put(
         self,

@@ -31,7 +31,7 @@ from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.detour import Detour
 from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
 from coordinator_client.pb import common_pb2, session_pb2
-from coordinator_common import session_marks, validation
+from coordinator_common import session_marks
 from coordinator_common.logs import log as _log
 from coordinator_common.refusals import Kind
 
@@ -241,7 +241,7 @@ class NumberedWrites(Writes):
         connection = self._connection
         connection.check_open()
         connection.check_size(request)
-        timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+        timeout_s = connection.call_timeout_s(timeout_s)
         write = _Write(timeout_s, io.now_s() + timeout_s, self._draw_nonce())
         if self._jumps != clock.jumps():
             self._wait_until_confirmed(request, timeout_s)

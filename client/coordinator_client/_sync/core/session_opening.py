@@ -16,7 +16,7 @@ from coordinator_client._sync.core.deadline import Deadline
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import RETRY_TIME_S_MIN
 from coordinator_client.pb import session_pb2
-from coordinator_common import session_marks, validation
+from coordinator_common import session_marks
 
 GIVE_UP_TIMEOUT_S = 1.0
 """How long a failed operation waits for its session to be closed. After that, closing continues in the background."""
@@ -35,7 +35,7 @@ def open_session(
     At a limit on sessions, it takes the place of the session that numbers the client's writes, if that one is idle.
     Raises the errors of a read. If the request names an id, it may also raise SessionExists and OutcomeUnknown.
     """
-    timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+    timeout_s = connection.call_timeout_s(timeout_s)
     deadline_s = io.now_s() + timeout_s
 
     def left_s() -> float:

@@ -14,7 +14,6 @@ from coordinator_client._process import clock, signals
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import TRICKLING, UNANSWERED, CallFailed, Failure
-from coordinator_client._transport.flow import Flow
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client._transport.trickles import Trickles
 from coordinator_client.pb import watch_pb2
@@ -74,6 +73,7 @@ class Subscription:
     def __init__(self, stream: WatchStream, watch_id: int) -> None:
         self._stream = stream
         self._watch_id = watch_id
+        self.endpoint, self.opened_s, self.flow = stream.endpoint, stream.opened_s, stream.flow
         self._mailbox: io.Mailbox[Update | Failure | Lagged | DelayChanged] = io.Mailbox()
         self._end: Failure | Lagged | None = None
         # Two counters, so that the adding thread and the taking thread never write to the same variable.
@@ -86,21 +86,6 @@ class Subscription:
         """Whether the reader waits for its first snapshot. Its timeout has no room for attempts on other slow links."""
         self.ended_with = 0
         """How many watches were on the stream when the stream ended."""
-
-    @property
-    def endpoint(self) -> str:
-        """The node's address."""
-        return self._stream.endpoint
-
-    @property
-    def opened_s(self) -> float:
-        """When the subscription's stream was opened."""
-        return self._stream.opened_s
-
-    @property
-    def flow(self) -> Flow:
-        """The progress of the connection that carries the watch."""
-        return self._stream.flow
 
     @property
     def delayed(self) -> bool:
@@ -230,6 +215,7 @@ class WatchStream:
         self._jumps = clock.jumps()
         self._interrupted = False
         self._stream = stream
+        self.endpoint = stream.endpoint
         self.opened_s = stream.opened_s
         self.stays = False
         """Whether a watch came here because another node had no room, so that the client must not move it back."""
@@ -248,11 +234,6 @@ class WatchStream:
         """
         stream.needs_pings = False
         stream.intercept = self._receive
-
-    @property
-    def endpoint(self) -> str:
-        """The node's address."""
-        return self._stream.endpoint
 
     @property
     def ended(self) -> bool:

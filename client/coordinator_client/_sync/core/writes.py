@@ -16,7 +16,6 @@ from coordinator_client._model.calls import Method
 from coordinator_client._process import clock
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client.pb import kv_pb2
-from coordinator_common import validation
 
 CONFIRMATION_WAIT_S_MAX = 0.25
 """How long a write that needs no session waits at most for unconfirmed sessions."""
@@ -69,9 +68,7 @@ class Writes:
     def _wait_until_confirmed(self, request: Message, timeout_s: float | None) -> None:
         """Waits until the sessions are confirmed, so that a clone of a process can't write as the holder of a lock."""
         jumps, needed = clock.jumps(), needs_session(request)
-        wait_s = (
-            validation.timeout(self._connection.timeout_s if timeout_s is None else timeout_s) / 2
-        )
+        wait_s = self._connection.call_timeout_s(timeout_s) / 2
         if self._connection.keep_alives.wait_until_confirmed(
             wait_s if needed else min(wait_s, CONFIRMATION_WAIT_S_MAX)
         ):

@@ -2,7 +2,6 @@
 """Barriers: programs wait at a barrier until it is opened, or until all participants have arrived."""
 
 from collections.abc import Callable
-from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
@@ -15,27 +14,18 @@ from coordinator_client._sync.core.deadline import Deadline
 from coordinator_client._sync.core.key_changes import await_change
 from coordinator_client._sync.core.keys import KeySpace
 from coordinator_client._sync.core.session import Session
-from coordinator_client._transport import io_sync as io
+from coordinator_client._sync.recipes.named import Named
 from coordinator_common import validation
 
 
-class Barrier(io.LoopBound):
+class Barrier(Named):
     """A barrier that some programs close and open, and others wait at; made by `Client.barrier`.
 
     The barrier is closed, so that programs have to wait, while the key /barriers/<name> exists.
     """
 
     def __init__(self, keys: KeySpace, name: str) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "barrier")
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the barrier."""
-        return self._name
+        super().__init__(keys, name, "barrier")
 
     @property
     def key(self) -> str:
@@ -82,7 +72,7 @@ class Barrier(io.LoopBound):
                 raise errors.DeadlineExceeded(f"{self.key} was closed for {timeout_s} s")
 
 
-class DoubleBarrier(io.LoopBound):
+class DoubleBarrier(Named):
     """A barrier that a number of programs enter together and leave together; made by `Client.double_barrier`.
 
     Use it as a context manager, or call `enter` and `leave`. Each participant needs its own `DoubleBarrier` object,
@@ -93,8 +83,7 @@ class DoubleBarrier(io.LoopBound):
     def __init__(
         self, keys: KeySpace, name: str, count: int, make_session: Callable[[], Session]
     ) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "barrier")
+        super().__init__(keys, name, "barrier")
         self._count = validation.whole(count, "count", at_least=1)
         self._make_session = make_session
         self._session: Session | None = None
@@ -104,11 +93,6 @@ class DoubleBarrier(io.LoopBound):
     def __repr__(self) -> str:
         state = "inside" if self._round else "outside"
         return f"<{type(self).__name__} {self._name} for {self._count}: {state}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the barrier."""
-        return self._name
 
     @property
     def count(self) -> int:
@@ -124,12 +108,7 @@ class DoubleBarrier(io.LoopBound):
         self.enter()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, *exception: object) -> None:
         if kind is None:
             self.leave()
         else:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from coordinator_client._model import values as model
@@ -81,15 +82,7 @@ class Coordination(KeySpace):
         reading = self._queue(
             lock_rules.LOCK, name, lock_rules.Shared(), ttl_s, owner, disconnect_grace_s, timeout_s
         )
-        writing = self._queue(
-            lock_rules.LOCK,
-            name,
-            lock_rules.Exclusive(),
-            ttl_s,
-            owner,
-            disconnect_grace_s,
-            timeout_s,
-        )
+        writing = replace(reading, rule=lock_rules.Exclusive())
         return locks.RWLock(
             lambda: locks.Lock(reading, False, on_lost), lambda: locks.Lock(writing, False, on_lost)
         )

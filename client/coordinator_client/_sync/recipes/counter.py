@@ -12,6 +12,7 @@ from coordinator_client._model.values import KeyValue
 from coordinator_client._sync.core.deadline import Deadline
 from coordinator_client._sync.core.keys import KeySpace
 from coordinator_client._sync.recipes.line import Line
+from coordinator_client._sync.recipes.named import Named
 from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
 
@@ -20,7 +21,7 @@ PAUSE_S_MAX = 0.1
 NUMBER_PATTERN = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
-class Counter(io.LoopBound):
+class Counter(Named):
     """An integer in the cluster, which is 0 until a program adds to it; made by `Client.counter`.
 
     The key /counters/<name> contains the number as decimal text, between -2**63 and 2**63 - 1.
@@ -29,19 +30,10 @@ class Counter(io.LoopBound):
     def __init__(
         self, keys: KeySpace, name: str, timeout_s: float, line_at: Callable[[str], Line]
     ) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "counter")
+        super().__init__(keys, name, "counter")
         self._timeout_s = timeout_s
         self._line = line_at(self.key)
         """Its `seen` is the last known revision and value. If they are outdated, a write fails and reads new ones."""
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the counter."""
-        return self._name
 
     @property
     def key(self) -> str:

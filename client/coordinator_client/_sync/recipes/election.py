@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Self
 
 from coordinator_client import errors
-from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._process import signals
@@ -174,10 +173,8 @@ class Election(BaseLock):
 
     def leader(self) -> Leader | None:
         """Returns the current leader; None if there is no candidate."""
-        candidates: list[model.KeyValue] = []
-        for kv in self._queue.keys.range_all(self._queue.prefix, prefix=True):
-            candidates.append(kv)
-        return leader_of(candidates)
+        candidates = self._queue.keys.range_all(self._queue.prefix, prefix=True)
+        return leader_of([kv for kv in candidates])
 
     def observe(self) -> Leaders:
         """Returns a new iterator that yields the election's current leader, and then each new leader."""

@@ -9,7 +9,6 @@ import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
@@ -34,6 +33,7 @@ from coordinator_client._sync.core.session import SESSION_UNKNOWN, Session
 from coordinator_client._sync.core.txn import Txn
 from coordinator_client._sync.core.writes import NoNumber, RepeatableWrites
 from coordinator_client._sync.recipes.line import PATIENCE_S, Line
+from coordinator_client._sync.recipes.named import Named
 from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
 from coordinator_common.logs import log as _log
@@ -54,15 +54,14 @@ class _FreeItems:
     """The last key that was read, if more items follow it; otherwise empty."""
 
 
-class ItemQueue(io.LoopBound):
+class ItemQueue(Named):
     """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
     _root = "/queues/"
     _with_priority = False
 
     def __init__(self, keys: KeySpace, name: str, line_at: Callable[[str], Line]) -> None:
-        self._keys = keys
-        self._name = validation.name(name, "queue")
+        super().__init__(keys, name, "queue")
         self._layout = Layout(f"{self._root}{name}/")
         self._line = line_at(self.prefix)
         """The waiting consumers of this client, of which only the first watches. Its `seen` is the last read."""
@@ -72,14 +71,6 @@ class ItemQueue(io.LoopBound):
 
         Maps the random value that was written to the claim's key to the id of the claimed item.
         """
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the queue."""
-        return self._name
 
     @property
     def prefix(self) -> str:
@@ -457,12 +448,7 @@ class Claim(io.LoopBound):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, *exception: object) -> None:
         if self._ended:
             return
         if kind is None:

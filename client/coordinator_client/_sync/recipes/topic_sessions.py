@@ -18,7 +18,6 @@ from coordinator_client._sync.core.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport import ttl_errors
 from coordinator_client.pb import kv_pb2
-from coordinator_common import validation
 
 
 class TopicSessions:
@@ -38,9 +37,7 @@ class TopicSessions:
 
     def add(self, prefix: str, value: bytes, timeout_s: float | None) -> PutResult:
         """Writes a message as a sequential key; raises the same errors as a plain put."""
-        timeout_s = (
-            self._connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
-        )
+        timeout_s = self._connection.call_timeout_s(timeout_s)
         deadline, began_s = Deadline(timeout_s), io.now_s()
         reply = failed = None
         while reply is None:

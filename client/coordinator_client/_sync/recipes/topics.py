@@ -4,7 +4,6 @@
 import re
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from typing import Self
 
 from coordinator_client import errors
@@ -20,19 +19,18 @@ from coordinator_client._recipes.topic_messages import (
     revision_of,
 )
 from coordinator_client._sync.core.blocks import Closing, Iterating
-from coordinator_client._sync.core.connection import Connection
 from coordinator_client._sync.core.deadline import Deadline
 from coordinator_client._sync.core.keys import KeySpace
 from coordinator_client._sync.core.watch import Watch
+from coordinator_client._sync.recipes.named import Named
 from coordinator_client._sync.recipes.topic_sessions import TopicSessions
-from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
 
 SessionsFor = Callable[[str, float], TopicSessions]
 """A function that returns the sessions for a topic's name and its `keep_s`."""
 
 
-class Topic(io.LoopBound):
+class Topic(Named):
     """An ordered sequence of messages that the cluster stores for a while; made by `Client.topic`.
 
     Each message is stored in a key, so it is as durable as any other write. Every reader gets every message.
@@ -45,31 +43,18 @@ class Topic(io.LoopBound):
     def __init__(
         self,
         keys: KeySpace,
-        connection: Connection,
         name: str,
         keep: int | None,
         keep_s: float | None,
-        *,
-        sessions_for: SessionsFor | None = None,
+        sessions_for: SessionsFor,
     ) -> None:
-        # A client passes `sessions_for`, so that all its objects for one topic share their sessions.
-        sessions_for = sessions_for or partial(TopicSessions, connection, keys._writes)
-        self._keys = keys
-        self._name = validation.name(name, "topic")
+        super().__init__(keys, name, "topic")
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
         self._sessions = (
             None
             if keep_s is None
             else sessions_for(self._name, validation.timeout(keep_s, "keep_s"))
         )
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-    @property
-    def name(self) -> str:
-        """The name of the topic."""
-        return self._name
 
     @property
     def prefix(self) -> str:

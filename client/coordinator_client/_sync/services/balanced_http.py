@@ -40,7 +40,6 @@ from coordinator_common.addresses import host_and_port, name_for_tls
 if TYPE_CHECKING:
     import httpx
 
-__all__ = ["BalancedTransport", "Connections", "derived"]
 
 PAUSE_S = 1.0
 """How long other instances are preferred to one whose connection has failed."""

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import chain
 from typing import TYPE_CHECKING, Self
 
 from coordinator_client import errors
@@ -83,7 +82,47 @@ def _replaces(batch: EventBatch, revision: int) -> bool:
     return not isinstance(batch, StaleSnapshot) or batch.revision >= revision
 
 
-class ServiceView(LiveView[Change]):
+class _InstancesView[Table: ServiceTable | ServiceTables](LiveView[Change]):
+    """The base class of the views of one service and of several."""
+
+    _table: Table
+    _confirmed = False
+    """Whether the instances come from an up-to-date node, rather than a file or a node without a quorum."""
+
+    def restart_in_child(self) -> None:
+        """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
+        self._table.restart_in_child()
+        super().restart_in_child()
+
+    @property
+    def revision(self) -> int:
+        """The revision of the newest change that the view contains."""
+        return self._table.revision
+
+    @property
+    def stale(self) -> bool:
+        """Whether the view gets no updates now.
+
+        `instances()` then returns the last known instances, which may have been loaded from the file `keep_in`.
+        """
+        return not (self._confirmed and self._following)
+
+    def _apply(self, batch: EventBatch) -> list[Change]:
+        changes = self._table.apply(batch) if _replaces(batch, self.revision) else []
+        self._confirmed = not isinstance(batch, StaleSnapshot)
+        return changes
+
+    def __iter__(self) -> Changes:
+        return self.changes()
+
+    def changes(self) -> Changes:
+        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
+        self._check_filled()
+        with self._mutex:
+            return Changes(self, ChangeBuffer(self._table.instances))
+
+
+class ServiceView(_InstancesView[ServiceTable]):
     """The instances of a service, updated in the background; made by `Client.discover`.
 
     Use it as a context manager. When the block is entered, `instances()` is at least as new as the cluster's state at
@@ -108,13 +147,6 @@ class ServiceView(LiveView[Change]):
         self._wanted = wanted
         self._saver = keeper
         self._keep_wait_s = keep_wait_s
-        self._confirmed = False
-        """Whether the instances come from an up-to-date node, rather than a file or a node without a quorum."""
-
-    def restart_in_child(self) -> None:
-        """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
-        self._table.restart_in_child()
-        super().restart_in_child()
 
     def __repr__(self) -> str:
         return (
@@ -126,19 +158,6 @@ class ServiceView(LiveView[Change]):
     def service(self) -> str:
         """The name of the service."""
         return self._table.service
-
-    @property
-    def revision(self) -> int:
-        """The revision of the newest change of this service that the view contains."""
-        return self._table.revision
-
-    @property
-    def stale(self) -> bool:
-        """Whether the view gets no updates now.
-
-        `instances()` then returns the last known instances, which may have been loaded from the file `keep_in`.
-        """
-        return not (self._confirmed and self._following)
 
     def balancer(
         self,
@@ -188,23 +207,11 @@ class ServiceView(LiveView[Change]):
         return self
 
     def _apply(self, batch: EventBatch) -> list[Change]:
-        changes = self._table.apply(batch) if _replaces(batch, self.revision) else []
-        self._confirmed = not isinstance(batch, StaleSnapshot)
+        changes = super()._apply(batch)
         # Don't save stale instances, because another program may have written newer ones to the file.
         if self._saver is not None and self._confirmed:
             self._saver.note(batch)
         return changes
-
-    def __iter__(self) -> Changes:
-        return self.changes()
-
-    def changes(self) -> Changes:
-        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
-        self._check_filled()
-        with self._mutex:
-            reader = Changes(self, ChangeBuffer(self._table.instances))
-            self._readers.add(reader)
-            return reader
 
     def wait_for(self, n: int, timeout_s: float | None = None) -> tuple[Instance, ...]:
         """Waits until there are at least `n` instances, and returns all instances.
@@ -238,7 +245,7 @@ class ServiceView(LiveView[Change]):
             self._saver.close()
 
 
-class ServicesView(LiveView[Change]):
+class ServicesView(_InstancesView[ServiceTables]):
     """The instances of all services whose names start with a prefix; made by `Client.discover_all`.
 
     The view is updated in the background. Use it as a context manager, like a `ServiceView`.
@@ -250,28 +257,11 @@ class ServicesView(LiveView[Change]):
         super().__init__(
             watch, f"the view of {prefix}*", f"coordinator-discover-{prefix}*", on_error
         )
-        self._tables = tables
+        self._table = tables
         self._prefix = prefix
-        self._confirmed = False
-        """Whether the instances come from an up-to-date node, rather than a node without a quorum."""
-
-    def restart_in_child(self) -> None:
-        """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
-        self._tables.restart_in_child()
-        super().restart_in_child()
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__}: {self._state}, {len(self._tables.services)} services>"
-
-    @property
-    def revision(self) -> int:
-        """The revision of the newest change that the view contains."""
-        return self._tables.revision
-
-    @property
-    def stale(self) -> bool:
-        """Whether the view gets no updates now, and so only has the last known state."""
-        return not (self._confirmed and self._following)
+        return f"<{type(self).__name__}: {self._state}, {len(self._table.services)} services>"
 
     def services(self) -> Mapping[str, tuple[Instance, ...]]:
         """Returns the instances of each service that has any, all as of one revision.
@@ -280,7 +270,7 @@ class ServicesView(LiveView[Change]):
         `my-app`.
         """
         self._check_filled()
-        return self._tables.services
+        return self._table.services
 
     def instances(self, service: str) -> tuple[Instance, ...]:
         """Returns the instances of one of the services in order of registration."""
@@ -292,21 +282,3 @@ class ServicesView(LiveView[Change]):
             self._apply(_first_snapshot(self._watch, f"{self._prefix}*"))
             self._start()
         return self
-
-    def _apply(self, batch: EventBatch) -> list[Change]:
-        changes = self._tables.apply(batch) if _replaces(batch, self.revision) else []
-        self._confirmed = not isinstance(batch, StaleSnapshot)
-        return changes
-
-    def __iter__(self) -> Changes:
-        return self.changes()
-
-    def changes(self) -> Changes:
-        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
-        self._check_filled()
-        with self._mutex:
-            reader = Changes(
-                self, ChangeBuffer(chain.from_iterable(self._tables.services.values()))
-            )
-            self._readers.add(reader)
-            return reader

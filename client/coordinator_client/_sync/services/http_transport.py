@@ -23,9 +23,6 @@ if TYPE_CHECKING:
             """Returns a response of the request's package."""
 
 
-__all__ = ["http_transport"]
-
-
 def http_transport(
     view: View,
     policy: Policy | None = None,

@@ -8,6 +8,7 @@ from typing import Any, Self, cast
 from uuid import UUID
 
 from coordinator_client import errors
+from coordinator_client._model.pending import Pending
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._process import signals
 from coordinator_client._services.stored_views import StoredView
@@ -55,24 +56,6 @@ COMPARED_MAX = 1_000
 NO_ATTRIBUTES: Mapping[str, Any] = {}
 ID_TYPES = frozenset({str, int, UUID, type(None)})
 """The usual types of a user's id, whose values need no check."""
-
-
-class FlagNames:
-    """The buffer of a `FlagChanges` iterator: the names of changed flags that it has yet to return, each only once."""
-
-    def __init__(self) -> None:
-        self._pending: dict[str, None] = {}
-
-    def add(self, change: str) -> None:
-        """Adds a name."""
-        self._pending[change] = None
-
-    def take(self) -> str | None:
-        """Removes and returns the oldest name; None if there is none."""
-        for name in self._pending:
-            del self._pending[name]
-            return name
-        return None
 
 
 class FlagChanges(Reader[str]):
@@ -488,9 +471,7 @@ class Flags(LiveView[str]):
     def changes(self) -> FlagChanges:
         """Returns a new iterator that yields the name of each flag that changes from now on."""
         with self._mutex:
-            reader = FlagChanges(self, FlagNames())
-            self._readers.add(reader)
-            return reader
+            return FlagChanges(self, Pending())
 
     def close(self) -> None:
         """Ends the updates; evaluations keep using the last known flags."""

@@ -153,9 +153,7 @@ class Cache(LiveView[CacheChange]):
         with self._mutex:
             start = self._keys.prefix
             known = self._keys.range(start, prefix=True, range_end=None, limit=0)
-            reader = CacheChanges(self, CacheChangeBuffer(known, self._keys.revision))
-            self._readers.add(reader)
-            return reader
+            return CacheChanges(self, CacheChangeBuffer(known, self._keys.revision))
 
     def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until the cache contains all changes up to `revision`, and then returns True.

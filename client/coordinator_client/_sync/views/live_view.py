@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import weakref
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from coordinator_client import errors
+from coordinator_client._model.pending import Pending
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, signals
 from coordinator_client._sync.core import callbacks
@@ -44,38 +45,19 @@ def saver_for(
     return ViewSaver(path_of(keep_in), title, prefixes)
 
 
-class Buffer[Item](Protocol):
-    """The changes that a reader has not taken yet. They are merged, so that a slow reader doesn't fill the memory."""
-
-    def add(self, change: Item) -> None:
-        """Adds a change."""
-
-    def take(self) -> Item | None:
-        """Removes and returns the oldest change; None if there is none."""
-
-
-class Source[Item](Protocol):
-    """The part of a `LiveView` that its readers use."""
-
-    def check_open(self) -> None:
-        """Raises an error if no more changes will come."""
-
-    def forget(self, reader: Reader[Item]) -> None:
-        """Sends no more changes to the reader."""
-
-
 class Reader[Item](io.LoopBound, Iterating[Item]):
     """An iterator over the changes of a view.
 
     Each reader gets all changes. A reader must not be shared between threads or tasks.
     """
 
-    def __init__(self, source: Source[Item], buffer: Buffer[Item]) -> None:
+    def __init__(self, source: LiveView[Item], buffer: Pending[Item]) -> None:
         self._source = source
         self._buffer = buffer
         self._mutex = io.Mutex()
         self._changed = io.Flag()
         self._closed = io.Flag()
+        source._readers.add(self)  # The caller holds the view's mutex.
 
     def add(self, changes: Iterable[Item]) -> None:
         """Adds the changes of one revision."""
