@@ -32,5 +32,5 @@ def failure_from_grpcio(
 def failure_of(error: Any) -> Failure:
     """Returns the `Failure` for an exception of grpcio, which is both an RpcError and a Call."""
     trailing = [(str(key), value) for key, value in error.trailing_metadata() or ()]
-    code = Code[error.code().name] if error.code() else Code.UNKNOWN
+    code = Code.__members__[error.code().name] if error.code() else Code.UNKNOWN
     return failure_from_grpcio(code, error.details(), trailing)

@@ -116,7 +116,7 @@ class _InstancesView[Table: ServiceTable | ServiceTables](LiveView[Change]):
         """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         self._check_filled()
         with self._mutex:
-            return Changes(self, ChangeBuffer(self._table.instances))
+            return self._attach(Changes(self, ChangeBuffer(self._table.instances)))
 
 
 class ServiceView(_InstancesView[ServiceTable]):

@@ -467,7 +467,7 @@ class Flags(LiveView[str]):
     def changes(self) -> FlagChanges:
         """Returns a new iterator that yields the name of each flag that changes from now on."""
         with self._mutex:
-            return FlagChanges(self, Pending())
+            return self._attach(FlagChanges(self, Pending()))
 
     async def close(self) -> None:
         """Ends the updates; evaluations keep using the last known flags."""

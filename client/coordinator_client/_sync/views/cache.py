@@ -153,7 +153,7 @@ class Cache(LiveView[CacheChange]):
         with self._mutex:
             start = self._keys.prefix
             known = self._keys.range(start, prefix=True, range_end=None, limit=0)
-            return CacheChanges(self, CacheChangeBuffer(known, self._keys.revision))
+            return self._attach(CacheChanges(self, CacheChangeBuffer(known, self._keys.revision)))
 
     def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until the cache contains all changes up to `revision`, and then returns True.

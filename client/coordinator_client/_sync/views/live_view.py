@@ -57,7 +57,6 @@ class Reader[Item](io.LoopBound, Iterating[Item]):
         self._mutex = io.Mutex()
         self._changed = io.Flag()
         self._closed = io.Flag()
-        source._readers.add(self)  # The caller holds the view's mutex.
 
     def add(self, changes: Iterable[Item]) -> None:
         """Adds the changes of one revision."""
@@ -212,6 +211,11 @@ class LiveView[Item](Opening):
         if self._ended:
             raise errors.Closed(f"the client of {self._title} is closed")
         self._check_filled()
+
+    def _attach[ReaderT: Reader[Any]](self, reader: ReaderT) -> ReaderT:
+        """Sends all further changes to the reader, and returns it. The caller holds the mutex."""
+        self._readers.add(reader)
+        return reader
 
     def forget(self, reader: Reader[Item]) -> None:
         """Sends no more changes to the reader."""
