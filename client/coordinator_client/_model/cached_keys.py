@@ -4,8 +4,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from coordinator_client._model.pending import Pending
-from coordinator_client._model.values import Cause, EventBatch, KeyValue
+from coordinator_client._model.values import Cause, EventBatch, KeyValue, Pending
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
 from coordinator_common.prefixes import prefix_end

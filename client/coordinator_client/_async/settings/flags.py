@@ -21,8 +21,7 @@ from coordinator_client._async.settings.flag_use import UseReporter
 from coordinator_client._async.views.live_view import JOIN_TIMEOUT_S, LiveView, OnError, Reader
 from coordinator_client._async.views.progress import Progress
 from coordinator_client._async.views.view_saver import ViewSaver
-from coordinator_client._model.pending import Pending
-from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._model.values import EventBatch, KeyValue, Pending
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._transport import io_async as io
 from coordinator_common.flags.definitions import key_fault

@@ -16,8 +16,7 @@ from coordinator_client._async.core import callbacks
 from coordinator_client._async.core.blocks import Iterating, Opening
 from coordinator_client._async.core.deadline import NEVER, Deadline
 from coordinator_client._async.core.watch import Watch, cleanup_of, defer_progress, next_batch
-from coordinator_client._model.pending import Pending
-from coordinator_client._model.values import EventBatch
+from coordinator_client._model.values import EventBatch, Pending
 from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
 from coordinator_common import lazy

@@ -8,8 +8,7 @@ from typing import Any, Self, cast
 from uuid import UUID
 
 from coordinator_client import errors
-from coordinator_client._model.pending import Pending
-from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._model.values import EventBatch, KeyValue, Pending
 from coordinator_client._process import signals
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._sync.core.cleanup import OnFailure

@@ -13,8 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from coordinator_client import errors
-from coordinator_client._model.pending import Pending
-from coordinator_client._model.values import EventBatch
+from coordinator_client._model.values import EventBatch, Pending
 from coordinator_client._process import forks, signals
 from coordinator_client._sync.core import callbacks
 from coordinator_client._sync.core.blocks import Iterating, Opening
