@@ -1,3 +1,5 @@
+import copy
+
 import pytest
 
 from coordinator.settings.core import Limits
@@ -84,14 +86,16 @@ async def test_children_beyond_one_page(
     for name in names:
         await client.put(f"/d/{name}/x")
         await client.put(f"/d/{name}")
-    whole, sizes = client.range, []
+    whole, sizes = client._page, []
 
-    async def short(*args: object, **options: object) -> object:
-        page = await whole(*args, **options, limit=5)  # type: ignore[arg-type]  # passed on
+    async def short(request, *arguments):
+        limited = copy.deepcopy(request)
+        limited.limit = 5
+        page = await whole(limited, *arguments)
         sizes.append(len(page.kvs) + len(page.children))
         return page
 
-    monkeypatch.setattr(client, "range", short)
+    monkeypatch.setattr(client, "_page", short)
     assert await client.children("/d") == names
     assert len(sizes) == 5
 
