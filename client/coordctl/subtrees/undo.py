@@ -221,7 +221,8 @@ class _Reversal:
         written = {digest for (digest,) in self._sql("SELECT digest FROM written")}
         for revision in revisions if written and not self._partial else ():
             for page in self._cluster.changes(revision):
-                gone = {each.key for each in page.keys if each.deleted and not each.exists}
+                returning = (each for each in page.keys if not each.session_ended)
+                gone = {each.key for each in returning if each.deleted and not each.exists}
                 outside = sorted(key for key in gone if not key.startswith(self._prefix))
                 moved = (
                     output.key(item.key)

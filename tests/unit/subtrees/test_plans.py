@@ -134,7 +134,7 @@ async def test_undo_takes_no_equal_values_for_a_move(here, words):
     await here.put("/shop/beta", value=b"false")
     revision = await write(here, **{"/old": None, "/shop/beta": b"true", "/shop/new": b"true"})
     await here.do(c.SessionClose(1))
-    assert "/old" in (await predicted(here, "undo", revision, *words)).stderr
+    assert ("/old" in (await predicted(here, "undo", revision, *words)).stderr) == (not words)
     assert here.keys() == {"/shop/beta": b"false"}
 
 
