@@ -36,7 +36,7 @@ def run(w: World, n: int) -> None:
         ("app", "apps/WEB", n, JSON),
         ("delta", "apps/delta", 2 * n, GZIP),
     ):
-        check = fresh if name == "delta" else every(has("1.2.3", items), fresh)
+        check = fresh if name == "delta" else every(has("shop", items), fresh)
         w.get(name, f"/eureka/{path}", check, items, None, **headers)
         w.get(f"{name}.after_change", f"/eureka/{path}", check, items, change, **headers)
     w.time("register", change, done)
