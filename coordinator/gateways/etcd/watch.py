@@ -24,6 +24,7 @@ from coordinator.node.reads.watches import (
 from coordinator.state.commands import Selector
 from coordinator.state.model import Event
 from coordinator.work.scheduler import Kind, current_scheduler
+from coordinator.work.steps import TimeSlicer
 
 WatchStream = Stream[pb.WatchRequest, pb.WatchResponse | PartlyEncoded | EncodedMessage]
 
@@ -227,9 +228,12 @@ class _StreamHandler:
         while True:
             await self._watches.wait()
             async with self._writing:
-                taken = self._watches.take()
-                if taken is not None:
+                # The messages of one slice share a write to the socket.
+                slicer = TimeSlicer(self._node.user)
+                while (taken := self._watches.take()) is not None:
                     await self._send_delivery(*taken)
+                    if slicer.due or not taken[0].synced:
+                        break
                 await self._send_progress()
 
     async def _send_delivery(self, watcher: Watcher, delivery: Delivery) -> None:

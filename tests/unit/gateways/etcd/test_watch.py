@@ -12,10 +12,11 @@ from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
 from coordinator.gateways.etcd.pb import watch_pb2 as pb
 from coordinator.gateways.etcd.watch import encode, fragments
 from coordinator.node.interface import Node
-from coordinator.node.reads.watches import MatchedBatch
+from coordinator.node.reads.watches import MatchedBatch, WatchStream
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import Event, KeyValue
+from coordinator.work.scheduler import Scheduler
 from tests.support.waiting import until
 from tests.unit.gateways.etcd.conftest import Etcd, Watch
 
@@ -275,3 +276,19 @@ def test_fragments(count: int, parts: int, monkeypatch: pytest.MonkeyPatch) -> N
     found = list(fragments(batch(count), False))
     assert len(found) == parts
     assert b"".join(found) == encode(batch(count), False)
+
+
+@pytest.mark.parametrize(("slice_s", "turns"), [(60, range(1, 4)), (0, range(20, 24))])
+async def test_the_watches_of_a_stream_share_a_slice(etcd, monkeypatch, slice_s, turns):
+    watch, waits, wait = Watch(etcd), [], WatchStream.wait
+    for _ in range(20):
+        await watch.create(b"a")
+        await watch.next()
+    monkeypatch.setattr("coordinator.work.steps.SLICE_S", slice_s)
+    monkeypatch.setattr(Scheduler, "has_time", lambda _: True)
+    monkeypatch.setattr(
+        WatchStream, "wait", lambda self: waits.append(self.interface) or wait(self)
+    )
+    await etcd.put(b"a", b"1")
+    assert {(await watch.next()).watch_id for _ in range(20)} == set(range(20))
+    await until(lambda: waits.count("etcd") in turns)
