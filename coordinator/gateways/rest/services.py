@@ -3,11 +3,13 @@
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
+from itertools import batched
 from typing import Annotated, cast
 
 import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog import instances
@@ -21,6 +23,7 @@ from coordinator.catalog.encoding import (
 from coordinator.catalog.reading import listing, past
 from coordinator.catalog.reading.audience import BALANCERS, Audience
 from coordinator.catalog.reading.cache import RevisionCache
+from coordinator.catalog.reading.groups import Group
 from coordinator.catalog.reading.overall_health import ServiceHealth
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines, states
@@ -52,7 +55,7 @@ from coordinator.http_framework.selection import Local, Search, Wait, finds
 from coordinator.http_framework.values import Id, ReadRevision, signature
 from coordinator.node.reads.withholding import may_see_secrets
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
-from coordinator.state.model import Access, KeyValue, signed_id
+from coordinator.state.model import SYSTEM, Access, KeyValue, signed_id
 from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.addresses import join_port
@@ -61,6 +64,8 @@ from coordinator_common.services.reregistration import is_final
 
 VALUES_COUNTED_MAX = 10_000
 """The maximum number of distinct values, such as a service's zones or tags, that `count_some` counts."""
+COUNTED_AT_ONCE = 32
+"""How many instances are counted between two chances to yield to the event loop. Each may have hundreds of tags."""
 VALUES_SHOWN = 200
 CACHE_SIZE_BYTES_MAX = 16 * 1024 * 1024
 """The limit for each cache of pages, of their items, and of the targets of Prometheus."""
@@ -397,7 +402,11 @@ class ServiceReader:
         if _is_known(call, query.service, conditions):
             return web.Response(status=304, headers=headers)
         audience = audience_of(call, query.proxies) if query.healthy or query.proxies else BALANCERS
-        wanted = partial(_is_wanted, call, query)
+        wanted = (
+            partial(_is_wanted, call, query)
+            if query.metadata or query.search or query.text
+            else None
+        )
         matches = listing.InstanceFilter(
             query.healthy, query.tag, query.zone, query.state, wanted, audience
         )
@@ -472,8 +481,6 @@ def _viewer(call: HttpCall, service: str) -> object:
 
 def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -> bool:
     """Returns whether an instance passes the filters `metadata`, `search` and `text`."""
-    if not (query.metadata or query.search or query.text):
-        return True
     pairs = [f"{name}={value}" for name, value in found.metadata.items()]
     if query.metadata and query.metadata not in (*found.metadata, *pairs):
         return False
@@ -522,16 +529,25 @@ async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> 
 async def _count(
     call: HttpCall, everyone: Sequence[instances.Instance], matches: listing.InstanceFilter
 ) -> Overview:
-    states, zones, tags = Counter[str](), Counter[str](), Counter[str]()
     matching, slicer = 0, TimeSlicer(call.node.user)
-    for instance in everyone:
-        matching += matches(instance)
-        states[instance.state.status] += 1
-        count_some(zones, [instance.zone])
-        count_some(tags, set(instance.tags))
+    for part in batched(everyone, COUNTED_AT_ONCE, strict=False):
+        matching += sum(map(matches, part))
+        await slicer.step()
+    group = everyone if isinstance(everyone, Group) else Group(everyone)
+    return replace(await group.awaited(_overview_of), matching=matching)
+
+
+async def _overview_of(everyone: Group) -> Overview:
+    """Returns the counts that depend on no filter. All users share them, so the work is charged to the system."""
+    states, zones, tags = Counter[str](), Counter[str](), Counter[str]()
+    slicer = TimeSlicer(SYSTEM)
+    for part in batched(everyone, COUNTED_AT_ONCE, strict=False):
+        states.update([each.state.status for each in part])
+        count_some(zones, [each.zone for each in part])
+        count_some(tags, [tag for each in part for tag in set(each.tags)])
         await slicer.step()
     return Overview(
-        matching=matching,
+        matching=len(everyone),
         states=states,
         zones=dict(zones.most_common(VALUES_SHOWN)),
         tags=dict(tags.most_common(VALUES_SHOWN)),

@@ -183,7 +183,13 @@ async def test_cached_items_follow_each_part_of_an_instance(stage):
     ):
         put = Put(f"/services/a/{key}".encode(), json.dumps(value).encode())
         await stage.consul.propose(Write(put, author=author))
-        for path in ("/v1/health/checks/a?", "/api/v1/services/a", "/api/v1/prometheus/targets"):
+        page = "/api/v1/services/a"
+        for path in (
+            "/v1/health/checks/a?",
+            page,
+            f"{page}?overview=true",
+            "/api/v1/prometheus/targets",
+        ):
             for user in ("root", "ann"):
                 await stage.compare(user, path)
 
