@@ -4,8 +4,6 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from google.protobuf.message import Message
-
 from coordinator_client import errors
 from coordinator_client._async.core.connection import Connection
 from coordinator_client._model import calls
@@ -102,7 +100,7 @@ class Accounts(io.LoopBound):
         """Turns authentication off: every client may do everything."""
         await self._change(auth_pb2.AuthDisableRequest())
 
-    async def _change(self, request: Message) -> None:
+    async def _change(self, request: Any) -> None:
         method = calls.method_of(type(request), auth_pb2.AuthResponse)
         await self._connection.call(method, request, safe=False)
 

@@ -5,8 +5,6 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from google.protobuf.message import Message
-
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method
@@ -103,7 +101,7 @@ class Accounts(io.LoopBound):
         """Turns authentication off: every client may do everything."""
         self._change(auth_pb2.AuthDisableRequest())
 
-    def _change(self, request: Message) -> None:
+    def _change(self, request: Any) -> None:
         method = calls.method_of(type(request), auth_pb2.AuthResponse)
         self._connection.call(method, request, safe=False)
 
