@@ -70,6 +70,8 @@ class Counter(Named):
                     f"{self.key}: nothing was added, other programs were faster for {timeout_s} s"
                 )
             txn = self._keys.txn().when(Key(self.key).mod_revision == revision)
+            if revision:  # A cluster that has replaced the known one uses the same revisions again.
+                txn.when(Key(self.key).value == str(value))
             # If the sum is out of range, write nothing, but still run the transaction. The last known value may be
             # outdated, and the sum with the current value may be in range.
             total = sum_of(value, n)

@@ -184,19 +184,20 @@ class ItemQueue(Named):
             while (id := self._choose(found, deadline)) is None:
                 # No event tells that an attempt of another caller is cancelled or stuck, so look again soon.
                 until = Deadline(deadline.limit_s(PATIENCE_S)) if found.ids else deadline
+                arrived: set[str] = set()
                 changed = found.last or await_change(
                     self._keys,
                     self.prefix,
                     found.revision,
                     until,
-                    partial(self._layout.follow, set()),
+                    partial(self._layout.follow, arrived),
                     cluster_id=found.cluster_id,
                     hold_s=self._spread.pause_s(),
                 )
                 if not changed and until is deadline:
                     return None
                 found = self._read_free_items()
-                if changed and not found.ids:
+                if arrived and not found.ids:
                     self._spread.note(False)
             return id
 

@@ -41,6 +41,16 @@ async def test_concurrent_increments_are_exact_and_return_each_sum_once(stage: S
         await client.close()
 
 
+async def test_a_counter_forgets_the_value_that_the_old_cluster_had_at_the_same_revision(
+    stage: Stage, client: aio.Client
+) -> None:
+    await client.counter("n").add(500)
+    old = await client.get("/counters/n")
+    await stage.make_anew(None)
+    assert old is not None and (await client.put(old.key, "7")).revision == old.mod_revision
+    assert await client.counter("n").add() == 8
+
+
 async def test_a_number_out_of_range_changes_nothing(client: aio.Client) -> None:
     counter = client.counter("c")
     await counter.add(2**63 - 2)

@@ -76,6 +76,21 @@ async def test_priorities_come_first_then_the_order_of_puts(client: aio.Client) 
     assert await queue.size() == 0
 
 
+async def test_a_sole_consumer_keeps_the_order_when_the_cluster_is_replaced(
+    stage: Stage, client: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("random.randrange", lambda count: count - 1)
+    queue = client.priority_queue("jobs")
+    taking = asyncio.create_task(queue.take(WAIT_S))
+    await until(lambda: queue._line.seen)
+    before = queue._line.seen
+    await stage.make_anew(None)
+    await until(lambda: queue._line.seen.cluster_id != before.cluster_id)
+    puts = (Put(f"{queue.prefix}items/00000{n}-0", n) for n in "12")
+    await client.txn().then(*puts).commit()
+    assert (await taking).text == "1"
+
+
 async def test_arguments_are_checked_first() -> None:
     async with aio.connect(NOWHERE) as client:
         for name in ("a/b", "", "ä"):
