@@ -27,8 +27,8 @@ MUTATIONS = [
     Mutation(
         "an-empty-result-deletes-nothing",
         "client/coordinator_common/subtrees/reach.py",
-        "self.is_foreign or prefix in EVERYTHING",
-        "False",
+        "if common is None:\n            return None",
+        "if common is None:\n            return prefix",
         "tests/unit/subtrees/test_files.py",
     ),
     Mutation(

@@ -399,15 +399,15 @@ MUTATIONS = [
     of_services(
         "only-healthy-instances-are-returned",
         "gateways/dns/zone",
-        "found = choose(every)",
-        "found = every",
+        "= choose(every)",
+        "= every",
         "zone",
     ),
     of_services(
         "kept-instances-are-returned-if-none-is-healthy",
         "gateways/dns/zone",
-        "found = choose(every)",
-        "found = [i for i in every if i.healthy]",
+        "= choose(every)",
+        "= [i for i in every if i.healthy]",
         "zone",
     ),
     of_services(
