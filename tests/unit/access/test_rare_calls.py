@@ -166,7 +166,7 @@ async def test_the_catalog_tells_nothing_about_a_hidden_service(gated):
     before = bob.last_change()
     await gated.put(b"/services/web/instances/one", b'{"address": "127.0.0.1", "port": 80}')
     await until(lambda: ann.endpoints("web"))
-    assert (bob.endpoints("web"), bob.nodes()) == ((), [])
+    assert (bob.endpoints("web"), bob.grouped("node")) == ((), {})
     assert bob.last_change() == before < ann.last_change()
     for catalog in (ann, bob):
         catalog.note_if_hidden("web", bytes([127, 0, 0, 1]))
