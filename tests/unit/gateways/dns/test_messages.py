@@ -67,7 +67,7 @@ def test_the_flag_tc_is_never_set_over_tcp() -> None:
         "names at low and high offsets are right"
     )
     much = read(write_answer(question, Answer(0, services(3000)), FACE))
-    assert 1000 < sum(map(len, much.answer)) < 3000 and not much.flags & dns.flags.TC
+    assert sum(map(len, much.answer)) == 1000 and not much.flags & dns.flags.TC
 
 
 def test_an_address_is_added_once() -> None:
