@@ -57,6 +57,19 @@ async def test_a_session_that_ends_before_the_put_is_replaced(client, monkeypatc
     assert ended and (await client.get(written.key)).session
 
 
+async def test_a_refused_retry_does_not_delete_the_key_of_the_first_attempt(client, monkeypatch):
+    call = client._writes.call
+
+    async def applied_and_then_refused(*arguments):
+        await call(*arguments)
+        raise PermissionDenied("the right was revoked before the retry", "PERMISSION_DENIED")
+
+    monkeypatch.setattr(client._writes, "call", applied_and_then_refused)
+    with pytest.raises(PermissionDenied):
+        await client.put("/a", "1", ttl_s=60)
+    assert (await client.get("/a")).text == "1"
+
+
 @pytest.mark.parametrize(
     "wrong",
     [{"ttl_s": 0}, {"ttl_s": -1}, {"ttl_s": "5"}, {"ttl_s": 1e7}, {"ttl_s": 5, "session": 1}],
