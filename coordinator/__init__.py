@@ -9,7 +9,7 @@ imports none of them. docs/develop/architecture.md has the map.
 import os.path
 import sys
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 _BUNDLED = os.path.join(os.path.dirname(__file__), "bundled")
 if os.path.isdir(_BUNDLED):

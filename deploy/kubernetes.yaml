@@ -87,7 +87,7 @@ spec:
       labels:
         app.kubernetes.io/name: coordinator
       annotations:
-        checksum/pod: 215a211e3149d79fc9bf4c04f18f44b10d372f1073f19278c4e35c4f8b069faa
+        checksum/pod: f28877f09562d75bf6bc05517ef5f0a356acfb0970b4e9d85ce35a4652a5ae9a
     spec:
       automountServiceAccountToken: false
       # Service links would add variables that begin with COORDINATOR_, which is also the prefix of settings.
