@@ -163,23 +163,24 @@ def test_evaluations_are_as_specified(blocking: Client, events: Events) -> None:
 
 
 def test_events(stage_thread: StageThread, blocking: Client, events: Events) -> None:
+    # The SDK runs handlers in a pool of threads, so events that follow each other closely arrive in any order. With one
+    # reachable node at a time, each step of this test causes exactly one event.
+    stage_thread.stop_front(1)
+    stage_thread.stop_front(2)
     blocking.put("/flags/a", definition())
     api.set_provider_and_wait(FlagProvider(stage_thread.addresses))
     events.next(ProviderEvent.PROVIDER_READY)
     blocking.put("/flags/a", definition(state="DISABLED"))
     assert events.next(ProviderEvent.PROVIDER_CONFIGURATION_CHANGED).flags_changed == ["a"]
     assert api.get_client().get_boolean_details("a", True).reason is Reason.DISABLED
-    for node in range(3):
-        stage_thread.stop_front(node)
-    events.next(ProviderEvent.PROVIDER_STALE)
-    while api.get_client().get_provider_status() is not ProviderStatus.STALE:
-        # The provider reached another node before that one was stopped, too.
-        events.next(ProviderEvent.PROVIDER_READY)
+    for serving, other in ((0, 1), (1, 2)):
+        stage_thread.stop_front(serving)
         events.next(ProviderEvent.PROVIDER_STALE)
-    assert api.get_client().get_boolean_details("a", True).reason is Reason.DISABLED
-    for node in range(3):
-        stage_thread.start_front(node)
-    events.next(ProviderEvent.PROVIDER_READY)
+        assert api.get_client().get_provider_status() is ProviderStatus.STALE
+        assert api.get_client().get_boolean_details("a", True).reason is Reason.DISABLED
+        stage_thread.start_front(other)
+        events.next(ProviderEvent.PROVIDER_READY)
+        assert api.get_client().get_provider_status() is ProviderStatus.READY
 
 
 @pytest.mark.ci
