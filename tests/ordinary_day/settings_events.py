@@ -89,6 +89,8 @@ async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
         async with root.config("stall", profile="stall", report_version=False) as started:
             prices = [each.current.get("price") for each in (running, started)]
     day.judge.require(prices == ["2", "2"], f"beside a sealed value, the prices were {prices}")
+    # The application overrides it with a password that is no secret.
+    await day.production.coordctl("config", "set", "stall", "-p", "stall", "mail.password=test")
     await root.delete(shared)
     await root.delete("/config/stall/", prefix=True)
 

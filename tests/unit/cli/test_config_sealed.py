@@ -197,7 +197,38 @@ def test_no_message_has_the_secret(live):
         with pytest.raises(InvalidConfig, match="sealed value") as caught:
             live.client.config("shop", into=into, key_file="shop.key").open()
         assert "TR0UB4DOR" not in str(caught.value)
-    assert "now stored in clear" in live.run("config", "set", "shop", "password=a").stderr
+
+
+@pytest.mark.parametrize(
+    ("key", "template", "words"),
+    [
+        (DEFAULT, "db: {password: 'OLD'}", ["db.password=TR0UB4DOR"]),
+        (DEFAULT, "db: {pass-word: 'OLD'}", ["a=1", "db.passWord=TR0UB4DOR"]),
+        (DEFAULT, "db: {password: 'OLD'}", ["--json", 'db.password="TR0UB4DOR"']),
+        (DEFAULT, "db: {password: 'OLD'}", ["--json", 'db={"password": "TR0UB4DOR"}']),
+        (DEFAULT, "keys: ['OLD']", ["keys[0]=TR0UB4DOR"]),
+        (DEFAULT, "keys: ['OLD']", ["--json", 'keys=["TR0UB4DOR"]']),
+        ("/config/shop/default.properties", "db.password=OLD", ["db.password=TR0UB4DOR"]),
+        ("/config/shop/default/db.password", "OLD", ["db.password=TR0UB4DOR"]),
+    ],
+)
+def test_a_sealed_value_is_not_replaced_in_clear(live, key, template, words):
+    revision = live.client.put(key, template.replace("OLD", sealed())).revision
+    done = live.run("config", "set", "shop", *words, code=2)
+    assert "--sealed" in done.stderr and "TR0UB4DOR" not in done.output
+    stored = live.client.range_all("/config/shop/", prefix=True)
+    assert [kv.mod_revision for kv in stored] == [revision]
+
+
+def test_a_sealed_value_can_be_overridden_replaced_and_removed(live):
+    live.client.put(DEFAULT, f"db: {{password: '{sealed()}', pool: 1}}")
+    done = live.run("config", "set", "shop", "-p", "dev", "db.password=dev")
+    assert "stored in clear" in done.stderr
+    section = json.dumps({"password": sealed("other"), "pool": 2})
+    assert "in clear" not in live.run("config", "set", "shop", "--json", f"db={section}").stderr
+    for words in (["db.password=${PASSWORD}"], ["db.password="], ["--unset", "db.password"]):
+        store(live, "db.password", SECRET)
+        live.run("config", "set", "shop", *words)
 
 
 def test_a_sealed_number_passes_a_schema_and_gets_its_type(live):

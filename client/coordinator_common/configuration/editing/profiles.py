@@ -117,8 +117,12 @@ class ProfileEditor:
         self._check_unconditional(place, edit)
         before = self._merged()
         inherited = _value_in(before, edit)
-        old = self._value_at(place, Edit(name)) or inherited
-        value = edit.value
+        own = self._value_at(place, Edit(name))
+        old, value = own or inherited, edit.value
+        if own and _unseals(own[0], value):
+            raise CannotEdit(
+                "a sealed value would be replaced in clear: use --sealed, or `coordctl edit` if it is no longer secret"
+            )
         if as_typed and old and isinstance(old[0], list) and place.format in TEXT_FORMATS:
             if self._value_at(place, edit):
                 raise CannotEdit(f"it is a list: name an element, such as {edit.name}[0]")
@@ -308,10 +312,9 @@ class ProfileEditor:
         return not below or not all(steps and steps[0].joined for steps in below)
 
     def _remark_on_sealing(self, name: str, old: Any, value: Any) -> None:
-        in_clear = [not str(each).startswith((PREFIX, "${")) for each in (old, value)]
-        if is_sealed(old) and in_clear[1]:
-            self._remarks.append(f"{name} was sealed, and is now stored in clear")
-        elif is_sealed(value) and in_clear[0]:
+        if _unseals(old, value):
+            self._remarks.append(f"{name} overrides a sealed value, and is stored in clear")
+        elif _unseals(value, old):
             self._remarks.append(
                 f"the earlier value of {name} stays in history and backups, in clear: use a new secret"
             )
@@ -408,6 +411,15 @@ def _hides(winner: Source, change: Change) -> str:
     whose = "" if profile == change.place.profile else f" in the profile {profile}"
     where = key if winner.place.format else f"a single value below {key}"
     return f"{where} takes precedence, so this value of {change.name} has no effect{whose}"
+
+
+def _unseals(old: Any, new: Any) -> bool:
+    """Returns whether `new` has a value in clear where `old` has a sealed one. A placeholder reveals nothing."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        return any(_unseals(old[name], new[name]) for name in old.keys() & new.keys())
+    if isinstance(old, list) and isinstance(new, list):
+        return any(_unseals(a, b) for a, b in zip(old, new, strict=False) if b not in old)
+    return is_sealed(old) and not is_empty(new) and not str(new).startswith((PREFIX, "${"))
 
 
 def _value_in(properties: Properties, edit: Edit, *, as_written: bool = False) -> tuple[Any, ...]:
