@@ -416,7 +416,7 @@ class Client(
         saver = live_view.saver_for(keep_in, table.service)
         wait_s = None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s")
         view = discovery.ServiceView(watch, table, saver, wait_s, on_error, (tag, zone))
-        return self._connection.reminders.add(view, f"discover({service!r})", "it has no instances")
+        return self._connection.reminders.add(view, f"discover({service!r})", "it can't be read")
 
     def discover_all(
         self,
@@ -446,7 +446,7 @@ class Client(
         )
         watch = self._watch_services(layout.ROOT + prefix, allow_stale)
         view = discovery.ServicesView(watch, prefix, tables, on_error)
-        return self._connection.reminders.add(view, "discover_all()", "it has no services")
+        return self._connection.reminders.add(view, "discover_all()", "it can't be read")
 
     def _watch_services(self, prefix: str, allow_stale: bool) -> Watch:
         validation.flag(allow_stale, "allow_stale")
@@ -569,7 +569,7 @@ class Client(
         # deduplication, because numbering them would make every program open a session.
         keys = KeySpace(self._connection, Writes(self._connection))
         flags = feature_flags.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
-        return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
+        return self._connection.reminders.add(flags, "flags()", "it has loaded no flags")
 
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
         """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for an invalid definition.
@@ -739,7 +739,7 @@ class Client(
         callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
         cache = caches.Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
-        return self._connection.reminders.add(cache, f"cache({prefix!r})", "it has no keys")
+        return self._connection.reminders.add(cache, f"cache({prefix!r})", "it can't be read")
 
 
 def connect(

@@ -161,7 +161,7 @@ class Configuration(KeySpace):
             unsealing,
         )
         return self._connection.reminders.add(
-            config, f"config({application!r})", "it has no settings"
+            config, f"config({application!r})", "it can't be read"
         )
 
     def _reporter(self, prefix: str, *, routine: bool = False) -> reporting.Reporter:
