@@ -17,6 +17,7 @@ from coordinator_common.contexts import (
     find_context,
     overriding_variable,
 )
+from coordinator_common.empty_arguments import LEAVE_OUT, EmptyArgument
 
 
 @click.group(cls=ExplainingGroup, short_help="Saves a cluster's connection settings under a name.")
@@ -34,15 +35,15 @@ def context() -> None:
 def set_context(name: str) -> None:
     """Saves the given connection options, such as --endpoints, in the new or existing context NAME.
 
-    With --context OTHER, the settings of NAME are first replaced by those of the context OTHER. An option with an empty
-    value removes that setting.
+    With --context OTHER, the settings of NAME are first replaced by those of the context OTHER. Any other option with
+    an empty value removes that setting.
     """
     if not NAME.fullmatch(name):
         raise InvalidArgument("a name has 1 to 63 letters, digits, dots, dashes and underscores")
     stored, given = ContextFile(), given_options()
     source = given.get("context")
-    if source == "" and name in stored.contexts:
-        warn(f"--context is empty; using the stored settings of {name}")
+    if source == "" and not given.get("endpoints"):
+        raise EmptyArgument("--context", LEAVE_OUT)
     values = dict(find_context(source) if source else stored.contexts.get(name, {}))
     for field in given.keys() & FIELDS:
         value = given[field]

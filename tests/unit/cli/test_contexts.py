@@ -47,6 +47,15 @@ def test_precedence(coordctl, monkeypatch, variables, arguments, endpoints, user
     assert (found.endpoints, found.user) == (endpoints, user)
 
 
+def test_an_empty_source_does_not_leave_a_context_at_its_old_cluster(coordctl):
+    coordctl.run("context", "set", "a", "--endpoints", "old:1")
+    done = coordctl.run("context", "set", "a", "--context", "", "--user", "ann", code=2)
+    assert "--context" in done.stderr
+    assert "user" not in coordctl.json("context", "list")["contexts"][0]
+    coordctl.run("context", "set", "a", "--context", "", "--endpoints", "new:1")
+    assert coordctl.json("context", "list")["contexts"][0]["endpoints"] == "new:1"
+
+
 def test_a_context_is_copied_changed_and_deleted(coordctl, file, tmp_path):
     (tmp_path / "admin").mkdir()
     (tmp_path / "admin/context.json").write_text('{"endpoints": "a:1", "ca_file": "ca.pem"}')
