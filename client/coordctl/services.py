@@ -648,8 +648,8 @@ def maintenance(service: str, instance: str, note: str, off: bool) -> None:
 def deregister(service: str, instance: str) -> None:
     """Removes INSTANCE of SERVICE from the registry.
 
-    The program that registered the instance is not notified. The instance reappears if the program registers again.
-    Exits with 3 if there is no such instance.
+    The program is not stopped, so the instance reappears if the program registers again. To keep calls away from it,
+    use `coordctl maintenance`. Exits with 3 if there is no such instance.
     """
     with options().connect() as client:
         client.deregister(service, instance)

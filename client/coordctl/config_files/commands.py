@@ -624,9 +624,9 @@ def pull(
 ) -> None:
     """Downloads the configuration documents to DIR, in the layout of a Spring Cloud Config repository.
 
-    This command is the reverse of `config push`. If DIR already has a file for a document, that file is updated.
-    While a change made in another way is not pushed yet, edited files that don't conflict with it stay as they are.
-    Written files get mode 600.
+    This command is the reverse of `config push`. It replaces the file of each document, even if that has edits which
+    are not pushed, so commit those first. While a change made in another way awaits a push, edited files that don't
+    conflict with it stay. Written files get mode 600.
     """
     folder = read_folder(directory, exclude)
     with options().connect() as client:
