@@ -133,7 +133,7 @@ def doctor() -> None:
     members, it checks reported faults, replication lag, versions, clocks, disk latency, disk space, certificates, CAs,
     resolvers and advertised addresses. It compares the settings that must be equal on all members.
 
-    The command also checks quotas, fair shares, services, webhooks, session expiry, data integrity and backups.
+    The command also checks quotas, fair shares, services, DNS, webhooks, session expiry, data integrity and backups.
     Finally, it looks for problems with the keys of etcd-based service registries, and with keys that other programs
     have written below /services/. It names configuration documents that are faulty, if you may read them. It
     recalls maintenances and drained machines that have had no instance for a day, which don't change the exit code.

@@ -168,6 +168,8 @@ class Measures:
         """Describes recent lookups of host names that failed or were slow, if any."""
         self.probe_lookups: Callable[[float], Awaitable[None]] | None = None
         """Brings `lookup_fault` up to date, within the given seconds."""
+        self.dns_refusal: Callable[[], str] = str
+        """Returns whether DNS refuses queries for lack of rights, as `dns_refusal` in cluster.proto describes."""
         self.listens_elsewhere: Callable[[], str] = str
         """Returns the setting `peer_address` if this node can't be reached at the address that the cluster has for it.
 

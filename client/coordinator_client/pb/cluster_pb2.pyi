@@ -169,7 +169,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "memory_limit_bytes", "lookup_fault", "stamps_ahead_s", "large_ranges", "skipped_keys", "tight_limits", "client_certificates")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "memory_limit_bytes", "lookup_fault", "dns_refusal", "stamps_ahead_s", "large_ranges", "skipped_keys", "tight_limits", "client_certificates")
         class SettingsEntry(_message.Message):
             __slots__ = ("key", "value")
             KEY_FIELD_NUMBER: _ClassVar[int]
@@ -198,6 +198,7 @@ class ExamineResponse(_message.Message):
         LISTENS_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
         MEMORY_LIMIT_BYTES_FIELD_NUMBER: _ClassVar[int]
         LOOKUP_FAULT_FIELD_NUMBER: _ClassVar[int]
+        DNS_REFUSAL_FIELD_NUMBER: _ClassVar[int]
         STAMPS_AHEAD_S_FIELD_NUMBER: _ClassVar[int]
         LARGE_RANGES_FIELD_NUMBER: _ClassVar[int]
         SKIPPED_KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -224,12 +225,13 @@ class ExamineResponse(_message.Message):
         listens_elsewhere: str
         memory_limit_bytes: int
         lookup_fault: str
+        dns_refusal: str
         stamps_ahead_s: float
         large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
         skipped_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.SkippedKey]
         tight_limits: _containers.RepeatedCompositeFieldContainer[ExamineResponse.TightLimit]
         client_certificates: _containers.RepeatedCompositeFieldContainer[ExamineResponse.ClientCertificate]
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: _Optional[bool] = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[ExamineResponse.ClientCertificate, _Mapping]]] = ...) -> None: ...
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: _Optional[bool] = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., dns_refusal: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[ExamineResponse.ClientCertificate, _Mapping]]] = ...) -> None: ...
     class ClientCertificate(_message.Message):
         __slots__ = ("user", "expires_s", "due", "first_s", "connected_s", "idle_s", "pause_s")
         USER_FIELD_NUMBER: _ClassVar[int]

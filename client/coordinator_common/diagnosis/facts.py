@@ -126,6 +126,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     revocations_revision: Count = 0
     listens_elsewhere: str = ""
     lookup_fault: str = ""
+    dns_refusal: str = ""
     memory_limit_bytes: Count = 0
     tight_limits: tuple[TightLimit, ...] = ()
     client_certificates: tuple[ClientCertificate, ...] = ()

@@ -972,6 +972,20 @@ def _resolver(case: _Case) -> _Found:
             )
 
 
+def _dns(case: _Case) -> _Found:
+    """Warns if a node's DNS refuses queries because the user `dns` may discover nothing.
+
+    After five minutes without such a query, it is an `info`.
+    """
+    if refusals := {vitals.dns_refusal for _, vitals in case.running} - {""}:
+        yield (
+            "warning" if "recent" in refusals else "info",
+            "",
+            "DNS refuses queries for services, because the user `dns` is missing or may discover none.",
+            "If you use DNS, add this user, and give it a role with `--discover SERVICE` or `--discover-all`.",
+        )
+
+
 def _stored_addresses(case: _Case) -> _Found:
     owners = {each.peer_address: each.name for each in case.cluster.members}
     for each, vitals in case.running:
@@ -1062,6 +1076,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "backups": _backups,
     "addresses": _addresses,
     "resolver": _resolver,
+    "dns": _dns,
     "expiry": _expiry,
     "services": _services,
     "webhooks": _webhooks,

@@ -1,6 +1,8 @@
 """Creates the DNS server from the settings of the node."""
 
 from collections.abc import Iterator
+from functools import partial
+from time import monotonic
 
 from prometheus_client.core import CounterMetricFamily, Metric
 from prometheus_client.registry import Collector
@@ -16,6 +18,9 @@ from coordinator.gateways.dns.zones import Zones
 from coordinator.naming import split_address
 from coordinator.plugins.interface import Host
 
+REFUSAL_REPORTED_S = 300.0
+"""How long a refused query shows that somebody uses DNS. A local cluster serves DNS even if nobody does."""
+
 
 class _RateMetrics(Collector):
     def __init__(self, rates: ResponseRateLimit) -> None:
@@ -29,6 +34,12 @@ class _RateMetrics(Collector):
         )
 
 
+def _refusal(zones: Zones) -> str:
+    if zones.catalog.shows_any():
+        return ""
+    return "recent" if monotonic() - zones.first.refused_at_s < REFUSAL_REPORTED_S else "possible"
+
+
 def setup(host: Host) -> None:
     """Serves DNS for the services in the catalog."""
     own, zone = host.settings.of(DnsSettings), host.shared(Zones).first
@@ -36,6 +47,7 @@ def setup(host: Host) -> None:
     timeout_s, concurrent_max = own.dns_forward_ms / 1000, own.dns_forwards_max
     rates = ResponseRateLimit(own.dns_large_answers_per_s_max)
     host.metrics(_RateMetrics(rates))
+    host.measures.dns_refusal = partial(_refusal, host.shared(Zones))
     responder = Responder(
         zone,
         ServerInfo(own.dns_udp_size_bytes_max, bool(resolvers), host.node.freshness.is_stale),

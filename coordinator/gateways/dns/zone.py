@@ -5,10 +5,12 @@ once for each revision of the service. Of a huge service, only the instances tha
 """
 
 import copy
+import math
 import random
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import partial
+from time import monotonic
 from typing import Self
 
 from coordinator import limit_log
@@ -117,6 +119,8 @@ class Zone:
         self.note_missing: Callable[[str, bytes], None] = self.note_lookup
         """Called instead if the catalog does not show the service."""
         self._note_refusal: Callable[[], None] = partial(limit_log.report_refused_dns, DNS_USER)
+        self.refused_at_s = -math.inf
+        """When `resolve` last refused a query for lack of rights, on the monotonic clock."""
         self._catalog = catalog
         self._name(domain)
         self._ttl = ttl_s
@@ -167,6 +171,7 @@ class Zone:
         first = self.answer(query)
         if first is not None and first.code == NXDOMAIN and not self._catalog.shows_any():
             self._note_refusal()
+            self.refused_at_s = monotonic()
             return Answer(REFUSED, own=False)
         if first is None or not first.hosts:
             return first

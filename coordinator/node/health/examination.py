@@ -47,6 +47,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         revocations_revision=measures.revocations_revision(),
         listens_elsewhere=measures.listens_elsewhere(),
         lookup_fault=measures.lookup_fault(),
+        dns_refusal=measures.dns_refusal(),
         memory_limit_bytes=measures.memory_limit_bytes(),
         tight_limits=tuple(measures.tight_limits()),
     )

@@ -141,7 +141,7 @@ def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
 
 def test_a_healthy_cluster(examined: ExaminedCluster) -> None:
     examined.finds(0)
-    assert examined.run("doctor").stdout == "OK: 25 of 25 checks passed\n"
+    assert examined.run("doctor").stdout == "OK: 26 of 26 checks passed\n"
     header, first, *others = map(str.split, examined.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -170,7 +170,7 @@ def test_dead_members_and_a_lost_majority(examined: ExaminedCluster) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = examined.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 23 of 25 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 24 of 26 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(examined: ExaminedCluster) -> None:

@@ -63,7 +63,7 @@ def test_a_health_report_has_the_bytes_of_release_0_8_0() -> None:
     )
     fields = msgspec.msgpack.decode(msgspec.msgpack.encode(vitals))
     # The report is a map, and members ignore the fields that they don't know.
-    del fields["client_certificates"]
+    del fields["client_certificates"], fields["dns_refusal"]
     assert hashlib.sha256(msgspec.msgpack.encode(fields)).hexdigest()[:16] == "90218983afd3e750"
 
 
