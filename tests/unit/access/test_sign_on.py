@@ -196,6 +196,12 @@ async def test_a_job_needs_the_audience_and_all_claims_of_a_binding(desk):
     assert results == {"OK", "NO_ROLES", "LOGIN_FAILED"}
 
 
+async def test_a_job_can_repeat_its_login_with_its_only_jwt(desk):
+    only = desk.job_jwt(jti="1")
+    logins = [await desk.sign_on.log_in_job(only) for _ in range(2)]
+    assert [await desk.roles(each) for each in logins] == [["bob"], ["bob"]]
+
+
 async def test_an_issuer_of_jobs_needs_no_usable_endpoints(desk):
     desk.provider.metadata["authorization_endpoint"] = "urn:kubernetes:programmatic_authorization"
     assert await desk.log_in_job()
