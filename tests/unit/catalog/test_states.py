@@ -141,6 +141,19 @@ async def test_a_programs_own_maintenance_ends_with_it_and_ends_no_operators(tea
     assert await after(("POST", path, resume)) == "passing"
 
 
+@pytest.mark.parametrize("interface", OWN_WAYS)
+async def test_a_tool_that_takes_an_instance_out_and_back_ends_its_drain(teams, interface):
+    begin, enable, disable, _ = OWN_WAYS[interface]
+    await teams.do("bank", *begin)
+    path = f"/api/v1/services/bank/{teams.catalog.service('bank')[0].id}/state"
+    await teams.do("root", "POST", path, {"state": "draining"})
+    await teams.do("bank", *begin)
+    assert status(teams) == "draining"
+    for request in enable, disable:
+        await teams.do("bank", *request)
+    assert status(teams) == "passing"
+
+
 async def test_removing_eurekas_override_makes_no_critical_instance_passing(teams):
     await register(teams)
     await ask(teams, "draining")
