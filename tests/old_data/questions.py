@@ -13,6 +13,8 @@ from tests.old_data.node import READER_TOKEN, Node
 QUESTIONS = {}
 ONLY_OF_FOLDER = set()
 """The questions about what a restored backup lacks."""
+DRAINED_MACHINES = {"snapshot": "127.0.0.11", "journal": "127.0.0.12"}
+"""The machines whose drains are in a recording's snapshot and in its journal."""
 
 
 def question(function):
@@ -217,6 +219,36 @@ def edited_token(node):
     return pick(node.consul("GET", "acl/token/self", token=READER_TOKEN), "Description", "Policies")
 
 
+@question
+def decisions(node):
+    found = node.http("GET", "/api/v1/decisions")["decisions"]
+    return [[each.get(name) for name in ("state", "service", "machine", "note")] for each in found]
+
+
+@question
+def sign_on(node):
+    return node.client.get_sign_on()
+
+
+@question
+def users(node):
+    return {name: node.client.get_user(name).roles for name in node.client.users()}
+
+
+@question
+def messages_of_pushes(node):
+    return "first" in node.coordctl("config history billing")
+
+
+@question
+def changed_password_and_right(node):
+    return [
+        node.http(method, f"/api/v1/keys/{half}/none", user=half)
+        for half in DRAINED_MACHINES
+        for method in ("GET", "DELETE")
+    ]
+
+
 @question_to_folder
 def next_in_sequence(node):
     with node.zookeeper() as zk:
@@ -226,6 +258,24 @@ def next_in_sequence(node):
 @question_to_folder
 def flag_resumes_its_rollout(node):
     return "40" in node.http("POST", "/api/v1/flags/rain/on", {})["gets"]
+
+
+@question
+def flag_stays_disabled(node):
+    node.client.put_flag("hail", {"variants": {"on": True, "off": False}, "defaultVariant": "on"})
+    return json.loads(node.client.get("/flags/hail").text)["state"]
+
+
+@question
+def instances_under_decisions(node):
+    states = []
+    for half, drained in DRAINED_MACHINES.items():
+        for id, address in (("repaired", "127.0.0.13"), ("new", drained)):
+            with node.client.register(half, address, 80, id=id):
+                states.append(
+                    node.http("GET", f"/api/v1/services/{half}/{id}")["instance"]["state"]
+                )
+    return states
 
 
 def imported(node: Node, export: Path) -> dict:

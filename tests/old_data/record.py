@@ -1,5 +1,6 @@
 """Records this version's data folder, backup, export and answers in a new folder, which the argument names."""
 
+import asyncio
 import json
 import sys
 import tarfile
@@ -10,8 +11,10 @@ from pathlib import Path
 
 from kazoo.security import make_digest_acl
 
-from tests.old_data.node import PASSWORD, READER_TOKEN, ROOT_TOKEN, Node, running, unpack
-from tests.old_data.questions import QUESTIONS, answers, imported
+from coordinator_client import connect
+from tests.old_data.node import PASSWORD, READER_TOKEN, ROOT_TOKEN, TIMEOUT_S, Node, running, unpack
+from tests.old_data.questions import DRAINED_MACHINES, QUESTIONS, answers, imported
+from tests.support.oidc_provider import Provider
 from tests.support.waiting import wait_until
 
 READER_RULES = (
@@ -58,6 +61,45 @@ def write_half(node: Node, half: str) -> None:
     node.coordctl(f"put /ttl/{half} x --ttl 80000")
     node.coordctl(f"del /ttl/{half}")
     node.coordctl(f"lock {half} --hold-at-least 80000 -- true")
+    write_decisions(node, half)
+    write_access(node, half)
+
+
+def write_decisions(node: Node, half: str) -> None:
+    """Writes a maintenance and a machine's drain whose instances are gone."""
+    address = DRAINED_MACHINES[half]
+    for name, line in (
+        ("repaired", f"maintenance {half} repaired"),
+        ("moved", f"machine drain {address}"),
+    ):
+        with node.client.register(half, address, 80, id=name):
+            node.coordctl(f"{line} --note {half}")
+
+
+def write_access(node: Node, half: str) -> None:
+    """Writes a changed right, a changed password, a deleted user, and single sign-on."""
+    client = node.client
+    client.add_role(half)
+    client.grant_permission(half, "read-write", f"/{half}/", prefix=True)
+    node.coordctl(f"role revoke {half} write /{half}/ --prefix")
+    for user in (half, f"{half}-gone"):
+        client.add_user(user, "first")
+    client.delete_user(f"{half}-gone")
+    with connect(node.address, user=half, password="first", timeout_s=TIMEOUT_S) as own:
+        own.change_password(half, PASSWORD, old_password="first")
+    client.grant_role(half, half)
+    asyncio.run(write_sign_on(node, half))
+
+
+async def write_sign_on(node: Node, half: str) -> None:
+    """Configures single sign-on, and logs a job in. Only a login makes a node call the provider."""
+    async with Provider() as provider:
+        job = {"issuer": provider.issuer, "audience": "coordinator", "claims": {"project": half}}
+        people = {"issuer": provider.issuer, "client_id": "c", "groups": {"team": [half]}}
+        jobs = node.client.get_sign_on().get("jobs", {}) | {half: job | {"roles": [half]}}
+        node.client.set_sign_on({"people": people, "jobs": jobs})
+        body = {"jwt": provider.jwt(project=half)}
+        assert (await asyncio.to_thread(node.http, "POST", "/api/v1/login/job", body))["token"]
 
 
 def write_consul_objects(node: Node) -> None:
@@ -78,7 +120,7 @@ def write_consul_objects(node: Node) -> None:
     put(f"acl/token/{reader['AccessorID']}", edited)
 
 
-def write_features(node: Node) -> None:
+def write_features(node: Node, scratch: Path) -> None:
     client = node.client
     client.put("/config/orders/prod.properties", "url=http://shop:${port}/")
     client.put(
@@ -88,6 +130,12 @@ def write_features(node: Node) -> None:
     client.put_flag("snow", FLAG)
     for line in ("flag put rain", "flag rollout rain 40", "flag off rain"):
         node.coordctl(line)
+    client.put_flag("hail", FLAG)
+    node.coordctl("flag disable hail")
+    (scratch / "settings").mkdir()
+    (scratch / "settings/billing.yaml").write_text("currency: EUR")
+    node.coordctl("config push --message first", scratch / "settings")
+    node.coordctl("config set billing currency=USD")
     hook = node.http(
         "POST", "/api/v1/webhooks", {"url": f"http://{node.address}/", "prefix": "/unused/"}
     )
@@ -118,7 +166,7 @@ def record(recording: Path, scratch: Path) -> None:
         wait_until(lambda: list((scratch / "n1").glob("snapshot-*")), 60)
         write_half(node, "journal")
         write_consul_objects(node)
-        write_features(node)
+        write_features(node, scratch)
         node.coordctl("export /zk/journal/", recording / "export.jsonl")
     with tarfile.open(recording / "folder.tar.gz", "w:gz") as archive:
         archive.add(scratch / "n1", "n1", filter=without_owner)
