@@ -124,6 +124,11 @@ async def a_hotfix_reaches_the_repository(day: Day, random: Random) -> None:
     await root.put(key, "timeout: 90\npool: 2\n")
     await coordctl("config", "pull", str(folder), "--application", "booth")
     day.judge.require(stale.read_text() != "name: a\n", "the pull left a stale file")
+    # A folder outside Git follows the cluster, although it has missed some versions.
+    for pool in (3, 4):
+        await root.put(key, f"timeout: 90\npool: {pool}\n")
+    await coordctl("config", "pull", str(folder), "--application", "booth")
+    day.judge.require("pool: 4" in file.read_text(), "the pull left a stale file")
     await root.delete("/config/booth/", prefix=True)
 
 

@@ -1,4 +1,4 @@
-"""Names the Git commit that a folder of settings comes from."""
+"""Compares a folder of settings with the Git commit that it comes from."""
 
 import hashlib
 import os
@@ -18,6 +18,24 @@ def describe_commit(folder: Folder) -> str:
     The bytes that were read are compared with the commit. `git status` would overlook ignored files, the targets of
     links, and changes after the files were read.
     """
+    commit, subject, blobs = _read_commit(folder)
+    if blobs.keys() != folder.files.keys() or blobs.keys() != _equal_files(folder, blobs):
+        return ""
+    text = f"{commit[:12]} {subject}".strip()
+    return text if len(text) <= MESSAGE_CHARACTERS_MAX else f"{text[: MESSAGE_CHARACTERS_MAX - 1]}…"
+
+
+def committed_files(folder: Folder) -> set[PurePosixPath]:
+    """Returns the files whose content Git shows to be in the checked-out commit."""
+    return _equal_files(folder, _read_commit(folder)[2])
+
+
+def _equal_files(folder: Folder, blobs: dict[PurePosixPath, str]) -> set[PurePosixPath]:
+    return {at for at in blobs.keys() & folder.files if _is_blob(folder.files[at], blobs[at])}
+
+
+def _read_commit(folder: Folder) -> tuple[str, str, dict[PurePosixPath, str]]:
+    """Returns the checked-out commit, its subject and the objects of its documents. Without Git, all are empty."""
     try:
         head = _git(
             folder, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s"
@@ -25,7 +43,7 @@ def describe_commit(folder: Folder) -> str:
         commit, _, subject = head.decode(errors="replace").strip().partition(" ")
         listing = _git(folder, "ls-tree", "-r", "-z", commit)
     except OSError, subprocess.SubprocessError:
-        return ""
+        return "", "", {}
     committed = {}
     for entry in listing.split(b"\0")[:-1]:
         details, _, name = entry.partition(b"\t")
@@ -33,12 +51,7 @@ def describe_commit(folder: Folder) -> str:
         hidden = any(part.startswith(".") for part in path.parts)
         if is_document(path) and not hidden and not folder.is_excluded(path):
             committed[path] = details.split()[-1].decode()
-    if committed.keys() != folder.files.keys() or not all(
-        _is_blob(folder.files[path], blob) for path, blob in committed.items()
-    ):
-        return ""
-    text = f"{commit[:12]} {subject}".strip()
-    return text if len(text) <= MESSAGE_CHARACTERS_MAX else f"{text[: MESSAGE_CHARACTERS_MAX - 1]}…"
+    return commit, subject, committed
 
 
 def _git(folder: Folder, *words: str) -> bytes:

@@ -21,7 +21,7 @@ from coordctl.config_effect import (
     undo_command,
     wait_option,
 )
-from coordctl.config_files.checkout import describe_commit
+from coordctl.config_files.checkout import committed_files, describe_commit
 from coordctl.config_files.folder import Folder, read_folder
 from coordctl.config_files.hiding import hides_change
 from coordctl.config_files.layout import (
@@ -429,12 +429,10 @@ def _protect_other_changes(
         else:
             faults.append(f"{what}, and {change.path} lacks that change")
     if faults:
-        ways = (
+        faults.append(
             "to keep such a change, take it into the folder with `config pull` (for a deletion, remove the file), and "
             "push that before you change the same values again; to undo it, push with --overwrite"
         )
-        caution = "in the files named above, `config pull` replaces edits that are not pushed, so commit them first"
-        faults += ways, caution
     for place, other, paths in _hidden_changes(memory, stored, changes):
         now = stored.kvs[place.key.encode()].value
         what = f"{place.key} was {_describe(other, now)}"
@@ -575,24 +573,34 @@ def _match_for_pull(
     return matches
 
 
-def _edited_files(
+def _spare_edits(
     memory: Memory, folder: Folder, paths: Mapping[Place, PurePosixPath], changes: Iterable[Change]
 ) -> list[Change]:
-    """Returns those changes of a pull that would only replace edits, while a change made in another way awaits a push.
+    """Returns the changes that a pull must leave out. Ends the command if another would destroy an edit's only copy.
 
-    A refused push sends its user here for that change. At other times, a pull is asked for the cluster's state as such.
-    A file that has an earlier version of its document is stale, and not edited.
+    A refused push sends its user here for a change made in another way, and edits that don't conflict with it stay. At
+    other times, a pull is asked for the cluster's state as such. A file that has an earlier version of its document is
+    stale, and not edited.
     """
-    replaced = [(each, each.before) for each in changes if each.before is not None]
-    own = {place.application for place, path in paths.items() if path in folder.files}
-    if not replaced or not any(memory.other_change(at) for at in paths if at.application in own):
-        return []
-    return [
-        change
-        for change, content in replaced
-        if memory.undone_by(change.place, content) is None
-        and not any(_same(content, each) for each in memory.versions_of(change.place))
+    edited = [
+        each
+        for each in changes
+        if each.before is not None
+        and not any(_same(each.before, old) for old in memory.versions_of(each.place))
     ]
+    own = {place.application for place, path in paths.items() if path in folder.files}
+    spared = []
+    if edited and any(memory.other_change(at) for at in paths if at.application in own):
+        spared = [each for each in edited if memory.undone_by(each.place, each.before) is None]
+    replaced = {each.path for each in edited if each not in spared}
+    if replaced and (lost := replaced - committed_files(folder)):
+        way = "commit it or move it away to keep them, or delete it to discard them"
+        _refuse(sorted(f"{path} has edits that are not pushed: {way}" for path in lost))
+    for each in spared:
+        warn(
+            f"{each.path} stays, as it has edits that are not pushed: to discard them, delete it and pull again"
+        )
+    return spared
 
 
 @click.command(short_help="Downloads configuration documents to a folder.")
@@ -601,7 +609,7 @@ def _edited_files(
     "--prune",
     is_flag=True,
     help="Also delete the configuration files in DIR for which the cluster has no document. With --application, only "
-    "the files of the named applications are deleted. Edits that are not pushed are always replaced.",
+    "the files of the named applications are deleted. Edited files are replaced too.",
 )
 @click.option(
     "--application",
@@ -624,9 +632,9 @@ def pull(
 ) -> None:
     """Downloads the configuration documents to DIR, in the layout of a Spring Cloud Config repository.
 
-    This command is the reverse of `config push`. It replaces the file of each document, even if that has edits which
-    are not pushed, so commit those first. While a change made in another way awaits a push, edited files that don't
-    conflict with it stay. Written files get mode 600.
+    This command is the reverse of `config push`. It refuses to replace a file whose edits are neither pushed nor
+    committed to Git. While a change made in another way awaits a push, edited files that don't conflict with it stay.
+    Written files get mode 600.
     """
     folder = read_folder(directory, exclude)
     with options().connect() as client:
@@ -685,9 +693,5 @@ def _plan_pull(
             warn(
                 f"{output.key(key)} is left out: single values, files and rollouts are no documents"
             )
-    for change in () if prune else _edited_files(Memory(client, stored), folder, paths, changes):
-        warn(
-            f"{change.path} stays, as it has edits that are not pushed: to discard them, delete it and pull again"
-        )
-        changes.remove(change)
-    return changes
+    spared = [] if prune else _spare_edits(Memory(client, stored), folder, paths, changes)
+    return [change for change in changes if change not in spared]

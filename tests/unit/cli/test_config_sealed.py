@@ -386,7 +386,8 @@ def test_a_first_push_does_not_undo_sealing_or_a_rotation(live, pulled):
     for file in Path("git").rglob("*.yaml"):
         file.write_text(file.read_text().replace("pool: 1", "pool: 2"))
     assert "config pull" in live.run("config", "push", "git", code=2).stderr
-    live.run("config", "pull", "git")
+    assert "has edits" in live.run("config", "pull", "git", code=2).stderr
+    live.run("config", "pull", "git", "--prune")
     live.run("config", "push", "git")
 
 

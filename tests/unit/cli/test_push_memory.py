@@ -56,7 +56,6 @@ def test_a_change_stays_until_it_is_pulled_or_overwritten(client, tmp_path, way)
         refused = push(tmp_path, PUSHED + "more: 1\n", *options, "--show-values", code=2)
         assert "-timeout: 5" in refused.stdout and "more" not in refused.stdout
         assert all(each in refused.stderr for each in (KEY, "config pull", "--overwrite"))
-        assert "replaces edits that are not pushed" in refused.stderr
     assert push(tmp_path, None, "-o", "json", code=2).stdout == "" and stored(client) == changed
     push(tmp_path, None, "--exclude", "shop-prod.yml", "--prune")
     push(tmp_path, code=2)
@@ -99,14 +98,46 @@ def test_pulling_a_change_keeps_the_edits_of_other_files(client, tmp_path, way):
     assert client.get(KEY) == changed and client.get("/config/till/default.yml").text == edit
 
 
-def test_pull_replaces_edits_with_prune_or_if_nothing_else_has_changed(client, tmp_path):
-    push(tmp_path, PUSHED)
+@pytest.fixture
+def git(tmp_path, monkeypatch):
+    for name in [each for each in os.environ if each.startswith("GIT_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    command = ["git", "-C", tmp_path, "-c", "user.name=A", "-c", "user.email=a@example.com"]
+    return lambda *words: subprocess.check_output([*command, *words], text=True)
+
+
+@pytest.mark.parametrize("hotfix", [False, True])
+@pytest.mark.parametrize("way_out", ["commit", "delete", "prune"])
+def test_pull_replaces_no_edit_that_exists_nowhere_else(client, tmp_path, git, hotfix, way_out):
+    folder = tmp_path / "settings"
+    push(folder, PUSHED)
+    git("init", "-q")
+    git("add", ".")
+    git("commit", "-qm", "first")
     client.put("/config/other/default.yml", "a: 1")
-    for options in ((), ("--prune",)):
-        fill(tmp_path, {"shop.yml": "name: b\n"})
-        assert not run("pull", tmp_path, *options).stderr
-        assert (tmp_path / "shop.yml").read_text() == "name: a\n"
+    if hotfix:
         client.put(KEY, FIXED)
+    # The tests share a history, in which the edit must not appear.
+    file, edit = folder / "shop-prod.yml", f"timeout: {way_out}\n"
+    file.write_text(edit)
+    for options in ((), ("--dry-run",)):
+        assert "shop-prod.yml has edits" in run("pull", folder, *options, code=2).stderr
+        assert file.read_text() == edit and len([*folder.iterdir()]) == 2
+    if way_out == "commit":
+        git("commit", "-qam", "second")
+    elif way_out == "delete":
+        file.unlink()
+    assert not run("pull", folder, *["--prune"] * (way_out == "prune")).stderr
+    assert file.read_text() == client.get(KEY).text
+
+
+def test_pull_refreshes_a_folder_that_nobody_has_edited(client, tmp_path):
+    for text in (FIRST, PUSHED, FIXED):
+        client.put(KEY, text)
+        client.compact(client.put("/busy", "").revision)
+        assert not run("pull", tmp_path).stderr
+        assert (tmp_path / "shop-prod.yml").read_text() == text
 
 
 @pytest.mark.parametrize("pulled", [False, True])
@@ -239,15 +270,7 @@ def test_a_message_is_limited_and_stays_text(client, tmp_path):
 
 
 @pytest.mark.parametrize("hashes", ["sha1", "sha256"])
-def test_a_commit_is_named_only_for_its_own_files(client, tmp_path, monkeypatch, hashes):
-    for name in [each for each in os.environ if each.startswith("GIT_")]:
-        monkeypatch.delenv(name)
-    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
-
-    def git(*words):
-        command = ["git", "-C", tmp_path, "-c", "user.name=A", "-c", "user.email=a@example.com"]
-        return subprocess.check_output([*command, *words], text=True)
-
+def test_a_commit_is_named_only_for_its_own_files(client, tmp_path, monkeypatch, git, hashes):
     def described(*excluded):
         return describe_commit(read_folder(folder, excluded))
 
