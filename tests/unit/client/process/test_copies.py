@@ -19,9 +19,10 @@ from coordinator_client._process import clock, forks
 from coordinator_client._transport import io_async
 from coordinator_client._transport.choice import HTTP2
 from coordinator_client._transport.failures import CallFailed, Code, Failure
-from coordinator_client.pb import common_pb2, kv_pb2
+from coordinator_client._transport.pipelining import PipelinedCall
+from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
 from tests.support.waiting import idle, soon, until
-from tests.unit.client.children import Child, without_hooks
+from tests.unit.client.children import Child, in_child, without_hooks
 
 
 async def use_nonces(stage):
@@ -135,6 +136,50 @@ async def test_the_answer_to_another_write_is_not_taken_for_the_own(client, monk
 
     monkeypatch.setattr(connection, "attempt", attempt)
     assert (await client.put("/own")).revision == (await client.get("/own")).mod_revision
+
+
+@pytest.mark.usefixtures("front_only")
+@pytest.mark.parametrize("operation", ["get", "refused get", "condition", "session"])
+def test_the_answer_to_a_call_of_a_copy_is_not_taken_for_the_own(
+    stage_thread, monkeypatch, operation
+):
+    """A copy sends a call on the stream that both have inherited, and this process reads both answers."""
+    theirs, own = {
+        "get": (("range", kv_pb2.RangeRequest(selector={"key": b"/theirs"})), finds_own_key),
+        "refused get": (("range", kv_pb2.RangeRequest(revision=-1)), finds_own_key),
+        "condition": (("txn", kv_pb2.TxnRequest()), fails_a_false_condition),
+        "session": (("session_open", session_pb2.SessionOpenRequest(ttl_ms=9000)), opens_its_own),
+    }[operation]
+    with coordinator_client.connect(stage_thread.stage.endpoints[0], transport=HTTP2) as client:
+        client.put("/theirs", "theirs")
+        client.put("/own", "own")
+        (link,) = client._connection._links.values()
+        pipeline = link._pipeline
+
+        def call_in_copy():
+            pipeline._calls.add(PipelinedCall(*theirs, 10, None), 0)
+            return pipeline._calls.take(0)
+
+        foreign = [in_child(call_in_copy)]
+
+        def take(now_s, real=pipeline._calls.take):
+            return foreign.pop() if foreign else real(now_s)
+
+        monkeypatch.setattr(pipeline._calls, "take", take)
+        assert own(client) and not foreign
+
+
+def finds_own_key(client):
+    return client.get("/own").text == "own"
+
+
+def fails_a_false_condition(client):
+    return not client.txn().when(aio.Key("/own").missing()).commit().succeeded
+
+
+def opens_its_own(client):
+    with client.session(5) as session:
+        return client.get_session(session.id).ttl_s == 5
 
 
 @pytest.mark.ci
