@@ -21,10 +21,11 @@ def varint(number: int) -> bytes:
         return _pack_two(number & 0x7F | 0x80, number >> 7)
     if number < 1 << 21:
         return _pack_three(number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14)
-    if 1 << 28 <= number < 1 << 35:  # Most ids of the Python client's calls are in this range.
-        return _pack_five(
+    if 1 << 35 <= number < 1 << 42:
+        # The Python client gives such ids to the calls of a stream, from about the 33,000th to the four millionth.
+        return _pack_six(
             number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14 & 0x7F | 0x80,
-            number >> 21 & 0x7F | 0x80, number >> 28,
+            number >> 21 & 0x7F | 0x80, number >> 28 & 0x7F | 0x80, number >> 35,
         )  # fmt: skip
     groups = bytearray()
     while number >= 0x80:
@@ -61,7 +62,7 @@ def packed_field(number: int, values: Iterable[int]) -> bytes:
 _ONE_BYTE = tuple(bytes((number,)) for number in range(0x80))
 _pack_two = Struct("BB").pack
 _pack_three = Struct("BBB").pack
-_pack_five = Struct("5B").pack
+_pack_six = Struct("6B").pack
 
 
 def portions(parts: Iterable[bytes], size_max: int) -> Iterator[bytes]:
