@@ -103,7 +103,7 @@ def key_value(kv: KeyValue) -> common_pb2.KeyValue:
 
 
 def _fill(message: common_pb2.KeyValue, kv: KeyValue) -> common_pb2.KeyValue:
-    """Writes a key into a message. Within a list, this is four times as fast as creating and copying one."""
+    """Writes a key into a message. For an item of a list, this is four times as fast as appending a new message."""
     message.key = kv.key
     message.value = kv.value
     message.create_revision = kv.create_revision

@@ -69,7 +69,7 @@ class Listing(NamedTuple):
     steps: Iterable[None] = ()
     """Deferred work that fills `records` and `hosts`, and sorts `instances`. Exhaust it before reading them."""
     hosts: Sequence[Host] = ()
-    """The listed nodes by name. A listing of one service has none."""
+    """Maps the name of each listed node to that node. It is empty in the listing of a single service."""
     names: tuple[str, ...] = ()
     """For a query about the whole catalog, all services that the user sees, even without listed instances."""
     distance: Callable[[str], float] | None = None
