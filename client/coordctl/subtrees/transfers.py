@@ -26,7 +26,6 @@ from coordinator_common.configuration.keys import is_migration
 from coordinator_common.configuration.rollouts import NEXT
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.flags import table as flags
-from coordinator_common.flags.evaluation import read_flag
 from coordinator_common.flags.faults import Fault
 from coordinator_common.purposes import Keys, missing_right
 from coordinator_common.subtrees.items import Item
@@ -181,10 +180,8 @@ class Transfer:
             self.report.fail(key, "it is left out with its document")
             return False
         try:
-            # A key that keeps its name may be another product's, unless it looks like a definition.
-            if key.startswith(flags.PREFIX) and (origin != key or value.lstrip()[:1] == b"{"):
-                read_flag(flags.name_of(key), value)
-            elif is_migration(b"" if self.target.prefix else origin, key):
+            flags.check_copy(key, value, origin)
+            if is_migration(b"" if self.target.prefix else origin, key):
                 check_migrated(key, value)
             else:
                 deletes = [Delete(origin)] if moves and self._is_local else []

@@ -59,9 +59,7 @@ class FlagTable[RecordT: Record]:
         """Updates the table after a key was written. Returns the name of the flag if it has changed."""
         key = name_of(record.key)
         try:
-            if (fault := key_fault(key)) is not None:
-                raise Fault(f"the name {fault}")
-            flag = read_flag(key, record.value)
+            flag = _read(key, record.value)
         except Fault as fault:
             # A reload, or a start from a file, does not show that the key was deleted in between.
             recreated = self.records.get(key, record).create_revision != record.create_revision
@@ -126,6 +124,19 @@ class FlagTable[RecordT: Record]:
 
     def __iter__(self) -> Iterator[Flag]:
         return iter(list(self.flags.values()))
+
+
+def check_copy(key: bytes, value: bytes, origin: bytes) -> None:
+    """Raises Fault if copying, moving or importing the key `origin` to `key` would store an unusable flag."""
+    # A key that keeps its name may be another product's, unless it looks like a definition.
+    if key.startswith(PREFIX) and (origin != key or value.lstrip()[:1] == b"{"):
+        _read(name_of(key), value)
+
+
+def _read(name: str, value: bytes) -> Flag:
+    if (fault := key_fault(name)) is not None:
+        raise Fault(f"the name {fault}")
+    return read_flag(name, value)
 
 
 def no_definition(key: str, fault: str) -> Evaluation:

@@ -1,12 +1,15 @@
-"""Checks the text of a flag's definition before it is written, as `coordctl flag put` does."""
+"""Checks a flag's definition before it is written or copied, as `coordctl` does."""
 
 import re
 from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
 
+from coordinator.features.flags.jobs import invalid_flag
 from coordinator.features.flags.shares import Group, groups_of
-from coordinator.http_framework.reviews import Review, line_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.reviews import Review, Writes, line_of
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.files.json_text import read_json
 from coordinator_common.flags.decisions import notices_for
@@ -14,6 +17,7 @@ from coordinator_common.flags.definitions import check_bytes
 from coordinator_common.flags.evaluation import Flag, new_definition, read_flag
 from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.percentages import check_effect, roll_out
+from coordinator_common.flags.table import check_copy
 
 _PATH = re.compile(r"[\w.\[\]-]+(?=:| is | has | needs )")
 """Matches the path of a field at the start of an error message."""
@@ -60,6 +64,19 @@ def review_flag(
         return FlagReview(fault=str(fault), line=_line_of(content, str(fault)))
     warnings = notices_for(name, before, value) if percent is None else []
     return FlagReview(groups=groups_of(flag), warnings=warnings)
+
+
+async def check_copies(call: HttpCall, writes: Writes) -> None:
+    """Raises RequestError if a copy, a move, a restore or an import would change a key into an unusable flag."""
+    node, slicer = call.node, TimeSlicer(call.node.user)
+    for key, value in writes.values.items() if writes.migrates or writes.origins else ():
+        await slicer.step()
+        stored = None if writes.anew or not node.rights.may_read(key) else node.state.get(key)
+        try:
+            if value is not None and (stored is None or stored.value != value):
+                check_copy(key, value, writes.origins.get(key, key))
+        except Fault as fault:
+            raise invalid_flag(Fault(f"{key.decode(errors='replace')}: {fault}")) from None
 
 
 def _line_of(content: bytes, fault: str) -> int | UnsetType:

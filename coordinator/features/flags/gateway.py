@@ -1,5 +1,6 @@
 """Sets up the HTTP endpoints for feature flags, OpenFeature's remote evaluation (OFREP), and the rollout tasks."""
 
+from coordinator.features.flags.checking import check_copies
 from coordinator.features.flags.endpoints import FlagApi
 from coordinator.features.flags.ofrep import OfrepGateway
 from coordinator.features.flags.reader import FlagReader
@@ -7,13 +8,16 @@ from coordinator.features.flags.rollouts import RolloutRunner
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
 from coordinator.http_framework.json_api import JsonApi
+from coordinator.http_framework.reviews import WriteChecks
 from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
+from coordinator_common.flags.table import PREFIX
 
 
 def setup(host: Host) -> None:
     """Registers the endpoints and tasks."""
     reader, _ = serve_flags(host)
+    host.shared(WriteChecks).add(PREFIX, check_copies)
     system = host.acting_as(SYSTEM)
     RolloutRunner(system.node, system.catalog, reader).register(host)
 

@@ -40,7 +40,9 @@ class Place:
     def __init__(self, bus):
         self.node = bus.nodes[0]
         self.member_set: MemberSet = bus.member_set
-        self.hosted = Hosted(self.node, *listed("HTTP API", "subtrees", "configuration"))
+        self.hosted = Hosted(
+            self.node, *listed("HTTP API", "subtrees", "configuration", "feature flags")
+        )
         self.endpoint = ""
         self.client: aiohttp.ClientSession
 

@@ -427,14 +427,43 @@ async def test_a_denial_advises_the_folder_of_all_keys_and_no_wider_one(here):
         assert f"ROLE {grant}`" in done.stderr and done.stderr.count("ROLE") == 1
 
 
-async def test_no_copy_stores_a_flag_that_programs_cannot_read(here):
-    flag = b'{"variants": {"on": true, "off": false}, "defaultVariant": "on", "state": "ENABLED"}'
-    await here.put("/good", value=flag)
-    await here.put("/junk")
-    await here.ctl("cp", "/good", "/flags/good")
-    for command in "cp", "mv":
-        assert "flag is left out" in (await here.ctl(command, "/junk", "/flags/f", code=1)).stderr
-    await here.ctl("import", "-", stdin=b'{"key": "/flags/f", "value": "{}"}\n{"total": 1}', code=1)
-    # Another product's keys may have this prefix.
-    await here.ctl("import", "-", stdin=b'{"key": "/flags/own", "value": "1"}\n{"total": 1}')
-    assert [*here.keys()] == ["/flags/good", "/flags/own", "/good", "/junk"]
+@pytest.mark.parametrize("http", [False, True])
+@pytest.mark.parametrize(
+    ("origin", "key", "value", "is_stored"),
+    [
+        ("/a", "/flags/f", '{"variants": {"on": true}, "defaultVariant": "on"}', True),
+        ("/a", "/flags/f ", '{"variants": {"on": true}, "defaultVariant": "on"}', False),
+        ("/a", "/flags/f", "1", False),
+        ("/flags/a", "/flags/f", "{}", False),
+        ("/flags/a", "/broken", "{}", True),
+        ("", "/flags/f", "{}", False),
+        ("", "/flags/own", "1", True),
+    ],
+)
+async def test_no_copy_stores_a_flag_that_programs_cannot_read(
+    here, http, origin, key, value, is_stored
+):
+    file = b'%s\n{"total": 1}' % json.dumps({"key": key, "value": value}).encode()
+    status, code = (200, 0) if is_stored else (400, 1)
+
+    async def load(status, code):
+        if http:
+            await here.http("/import", file, status=status)
+        else:
+            await here.ctl("import", "-", stdin=file, code=code)
+
+    if origin:
+        await here.put(origin, value=value.encode())
+        for command in "cp", "mv":
+            await here.do(c.Write(c.DeleteRange(c.Selector(key.encode()))))
+            if http:
+                body = {"from": origin, "to": key, "move": command == "mv"}
+                await here.http("/copy", body, status=status)
+            else:
+                await here.ctl(command, origin, key, code=code)
+    else:
+        await load(status, code)
+    assert here.keys().get(key) == (value.encode() if is_stored else None)
+    # What is stored already does not stop an import.
+    await here.put(key, value=value.encode())
+    await load(200, 0)
