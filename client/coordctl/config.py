@@ -308,7 +308,8 @@ def put(
     """Stores FILE as a configuration document.
 
     The name of FILE does not choose the profile. Without --profile, all profiles get the document, so the command
-    refuses a path that names a profile, such as prod.yaml, shop-eu.yaml or prod/shop.yaml.
+    refuses a path that names a profile, such as prod.yaml, shop-eu.yaml or prod/shop.yaml. It only warns of an
+    unfamiliar name such as blue.yaml, because nothing shows that this is a profile until it has a document.
 
     It also refuses a file that can't be parsed, a new number such as 0100 or 22:30 without quotes in YAML, an empty
     file in place of settings, and a renamed file whose values its old document would hide. The document is stored as

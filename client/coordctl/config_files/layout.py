@@ -118,10 +118,19 @@ def profile_in(path: PurePath, application: str, stored: Collection[str]) -> str
     general = rest.lower() in ("", DEFAULT_PROFILE, "config", "settings")
     if rest != name and not general:
         return known.get(rest.lower(), rest)
+    # A profile may have a number, as in prod2.yaml, or touch the application's name, as in shopProd.yaml.
+    names = "|".join(map(re.escape, sorted((*known, "prd", "stg"), key=len, reverse=True)))
+    edge = rf"[\W_]|{re.escape(application)}"
+    word = re.compile(rf"(?i)(?:^|{edge})((?:{names})\d*)(?=$|{edge})")
+    if found := word.search(rest):
+        return known.get(found[1].lower(), found[1])
     folders = [each for each in path.parts[:-1] if each not in (application, *NEUTRAL_FOLDERS)]
-    for word in (rest, *re.split(r"[-._]", rest), *folders[-1:]):
-        if word.lower() in known:
-            return known[word.lower()]
+    for whole in (rest, *folders[-1:]):
+        # A name such as dev-portal is no profile, but prod-eu and shop-prod are.
+        left = word.sub("", whole).strip("-_")
+        if _REGION.fullmatch(left) or (whole != left and left in ("", application)):
+            profile = whole.removeprefix(f"{application}-")
+            return known.get(profile.lower(), profile)
     return DEFAULT_PROFILE if general else None
 
 

@@ -125,19 +125,29 @@ def test_options_and_stored_documents_decide(name, evidence, expected):
     [
         ("prod", "prod.yaml PROD.yml shop-prod.yml application-prod.properties .env.prod prod.env"),
         ("prod", "config.prod.json prod/shop.yaml a/prod/shop/config/application.yml prod/x.yml"),
-        ("eu", "shop-eu.yml shop_eu.yml"),
+        ("prod", "shop.prod.yaml prod-shop.yaml shopProd.yaml prod(1).yaml shop-prod/settings.yml"),
+        ("prod2", "prod2.yaml values-prod2.yaml prod2/shop.yaml"),
+        ("prd", "prd.yaml values.prd.yaml prd/shop.yaml"),
+        ("prod-eu", "prod-eu/shop.yaml"),
+        ("eu", "shop-eu.yml shop_eu.yml eu.yml eu/shop.yml prod/eu/shop.yml"),
+        ("blue-2", "values-blue-2.yaml blue-2/shop.yaml"),
         ("live", "live.yaml live/shop.yaml"),
         (
             "default",
             "default.yaml Shop.YML application.yml shop-default.toml .env shop-config.yaml",
         ),
-        ("default", "settings.toml dev/work/shop.yaml"),
-        (None, "shopping.json rendered.yaml products.yaml"),
+        ("default", "settings.toml dev/work/shop.yaml dev-portal/shop.yaml test_a0/shop.yaml"),
+        (
+            None,
+            "shopping.json rendered.yaml products.yaml new-config.yaml about-us.yaml tmp.x7Qa3b",
+        ),
     ],
 )
 def test_the_profile_in_the_path_of_a_file(expected, paths):
     for path in paths.split():
-        assert profile_in(PurePosixPath(path), "shop", ["default", "live"]) == expected, path
+        assert profile_in(PurePosixPath(path), "shop", ["default", "live", "blue-2"]) == expected, (
+            path
+        )
 
 
 @pytest.mark.parametrize("command", ["put", "rollout"])
