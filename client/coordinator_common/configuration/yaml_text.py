@@ -17,6 +17,10 @@ from coordinator_common.configuration.names import Kind, Step, make_name
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import DEPTH_MAX, VALUES_MAX, Value, Written
 
+# libyaml is much faster than Python, but not part of every build of PyYAML.
+Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+
 _BOOLEANS = {
     spelling: value
     for words, value in (("yes true on", True), ("no false off", False))
@@ -105,11 +109,9 @@ class _Reader:
     """Builds values from the parser's events. Each method that builds a value also returns how many values it holds."""
 
     def __init__(self, text: str, as_written: bool) -> None:
-        # libyaml is much faster than Python, but not part of every build of PyYAML.
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         self._text = text
         self._as_written = as_written
-        self._events: Iterator[Any] = yaml.parse(text, Loader=loader)
+        self._events: Iterator[Any] = yaml.parse(text, Loader=Loader)
         self._anchors: dict[str, tuple[Value, int] | None] = {}
         """The value and size of each anchor, or None while the anchor's value is still being read."""
 

@@ -77,7 +77,9 @@ def yaml_spans(text: str) -> list[Span]:
     """Returns the parts of a YAML document that are mappings."""
     import yaml
 
-    events: Iterator[Any] = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    from coordinator_common.configuration.yaml_text import Loader
+
+    events: Iterator[Any] = yaml.parse(text, Loader=Loader)
 
     def read(event: Any) -> Span:
         start, end = event.start_mark.index, event.end_mark.index

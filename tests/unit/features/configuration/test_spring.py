@@ -128,6 +128,12 @@ a: 3
     assert list(listed(await ask(rest, "/orders/prod/next", Accept=accept))) == names
 
 
+async def test_yaml_escapes_half_of_a_surrogate_pair(rest: Rest) -> None:
+    await rest.store("/config/orders/default.json", rb'{"a": "x\ud800", "b\udc00": "1e3"}')
+    reply = await ask(rest, "/orders-prod.yml")
+    assert reply.body == b'a: "x\\uD800"\n"b\\uDC00": \'1e3\'\n'
+
+
 async def test_conditions_groups_and_includes(rest: Rest) -> None:
     text = b"""
 spring.profiles.group.prod: db
