@@ -1,6 +1,13 @@
-"""A name is given to a new user, and a backup is taken while somebody is logged in."""
+"""A name passes to a new user, a backup is taken during a login, and a job logs in by its environment."""
 
+import asyncio
+import os
+import subprocess
+import sys
 from random import Random
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from coordinator_client import Tls, aio
 from tests.cluster.registrants import SETTLE_S
@@ -8,6 +15,18 @@ from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import MACHINE, event
 from tests.ordinary_day.judge import NEW_PASSWORD
 from tests.ordinary_day.production import coordinator
+from tests.support.company import Issued
+
+JOB = """
+import os, sys
+from coordinator_client import Tls, connect
+timeout_s, endpoints = float(sys.argv[1]), os.environ["COORDINATOR_ENDPOINTS"]
+for given in {}, {"endpoints": endpoints, "tls": Tls.from_environment()}:
+    with connect(**given, timeout_s=timeout_s) as client:
+        print(client.auth_status().user)
+# A port on this machine needs no TLS.
+connect(sys.argv[2]).close()
+"""
 
 
 @event(MACHINE)
@@ -41,3 +60,35 @@ async def a_name_passes_to_a_new_user(day: Day, random: Random) -> None:
     await root.delete_user(name)
     for file in admin.glob(f"user-{name}.*"):
         file.unlink()
+
+
+@event(MACHINE)
+async def a_job_has_its_login_in_the_environment(day: Day, random: Random) -> None:
+    """Its CA file revokes a former node, and another authority's certificate with the serial number of a node."""
+    production, own, other = day.production, Issued("Own CA"), Issued("Other CA")
+    authority = (production.setup / "admin/ca.pem").read_bytes()
+    own.name = x509.load_pem_x509_certificate(authority).subject
+    own.key = load_pem_private_key((production.setup / "admin/ca.key").read_bytes(), None)
+    lists = [own.revokes(Issued("n4", own))]
+    for file in production.setup.glob("n?/node-n?.pem"):
+        serial = x509.load_pem_x509_certificate(file.read_bytes()).serial_number
+        lists.append(other.revokes(Issued("stranger", other, serial=serial)))
+    (trusted := production.folder / "revoking.pem").write_bytes(
+        authority + other.pem + b"".join(lists)
+    )
+    name = f"job-{random.getrandbits(32)}"
+    variables = {
+        # In capitals, the name counts as that of another machine.
+        "ENDPOINTS": ",".join(production.endpoints).upper(),
+        "CACERT": str(trusted),
+        "CERT": production.tls["bank"].cert_file,
+        "KEY": production.tls["bank"].key_file,
+        "USER": name,
+        "PASSWORD": "secret",
+    }
+    env = os.environ | {f"COORDINATOR_{key}": value for key, value in variables.items()}
+    command = sys.executable, "-c", JOB, str(SETTLE_S), production.nodes[0].gateways["http"]
+    await day.clients["root"].add_user(name, "secret")
+    users = await asyncio.to_thread(subprocess.check_output, command, env=env, text=True)
+    day.judge.require(users.split() == [name] * 2, "a job is not logged in", users)
+    await day.clients["root"].delete_user(name)

@@ -9,6 +9,7 @@ from random import Random
 from coordinator_client import aio
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import event
+from tests.ordinary_day.judge import RESTART
 
 ON_PROFILE = "spring.config.activate.on-profile"
 OLD = "mode: 0644\n"
@@ -28,6 +29,8 @@ REPOSITORY = {
     "till-test.yml": "notify.on-profile: x\n---\ndrawer: test\n",
     "base/till.yml": "drawer: base\n",
     "dev/till.yml": "drawer: dev\n",
+    "usage/prod/till.yml": "drawer: prod\n",
+    "europay/application.yml": "port: 3\n",
 }
 
 
@@ -72,9 +75,11 @@ async def settings_are_deployed_and_taken_back(day: Day, random: Random) -> None
     prices.append(await price_for(root, instance_labels={"zone": "eu"}))
     day.judge.require(prices == [2, 3, 2], f"around a rollout, the prices were {prices}")
 
-    (file := folder / "till.yml").write_text("# Nothing is set.\n")
-    await coordctl("config", "put", "till", str(file))
-    for application in ("kiosk", "kiosk-service", "till"):
+    (portal := folder / "dev-portal").mkdir()
+    for name in "till.yml", "settings.yml", "new-config.yml", "products.yml":
+        (file := portal / name).write_text("# Nothing is set.\n")
+        await coordctl("config", "put", "till", str(file))
+    for application in ("kiosk", "kiosk-service", "till", "europay"):
         await root.delete(f"/config/{application}/", prefix=True)
 
 
@@ -148,6 +153,28 @@ async def flags_are_rolled_out(day: Day, random: Random) -> None:
             day.judge.require(200 < count < 300, f"{count} of 1,000 users got {name}")
     for name in ("kiosk.beta", "kiosk.old"):
         await root.delete(f"/flags/{name}")
+
+
+@event()
+async def flags_are_imported_and_renamed(day: Day, random: Random) -> None:
+    """Valid flags may be copied, and an import may have another product's key below /flags/."""
+    root, coordctl = day.production.clients["root"], day.production.coordctl
+    flag = json.dumps({"variants": {"on": True}, "defaultVariant": "on"})
+    for name, value in ("a", flag), ("foreign", "1"):
+        line = {"key": f"/flags/booth/{name}", "value": value}
+        await day.ask("root", "POST", "/api/v1/import", line)
+    file = f"{tempfile.mkdtemp(dir=day.production.folder)}/flags.json"
+    await coordctl("export", "/flags/booth/", file)
+    await root.delete("/flags/booth/", prefix=True)
+    await coordctl("import", file)
+    await coordctl("mv", "/flags/booth/a", "/flags/booth/b")
+    # If a restart makes `ask` repeat the copy, its target exists.
+    with day.judge.call("the copy of a flag", RESTART):
+        copy = {"from": "/flags/booth/b", "to": "/flags/booth/c"}
+        await day.ask("root", "POST", "/api/v1/copy", copy)
+    values = [kv.text for kv in (await root.range("/flags/booth/", prefix=True)).kvs]
+    day.judge.require(values == [flag, flag, "1"], "a copy of a flag is missing", values)
+    await root.delete("/flags/booth/", prefix=True)
 
 
 @event()

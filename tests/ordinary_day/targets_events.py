@@ -2,6 +2,7 @@
 
 from random import Random
 
+from coordinator_client import Delete, Put
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import event
 
@@ -37,5 +38,14 @@ async def rights_are_revoked_and_readers_resume(day: Day, random: Random) -> Non
     await coordctl("cp", "/visits/old/", "/visits/new/")
     await coordctl("cp", "/visits/old/", "/visits/new/")
     await coordctl("mv", "/visits/old/", "/visits/moved/")
+    # A clean-up is undone in one folder, and so is a move, for its old keys only.
+    for undone, *operations in (
+        ("own", Put("/visits/own/name", "Bob"), Delete("/visits/new/name")),
+        ("moved", Put("/visits/name", "Ann"), Delete("/visits/moved/name")),
+    ):
+        done = await root.txn().then(*operations).commit()
+        await coordctl("undo", str(done.revision), "--prefix", f"/visits/{undone}/")
+    found = [await root.get(f"/visits/{each}/name") is not None for each in ("own", "moved")]
+    day.judge.require(found == [False, True], "an undo has missed a key", found)
     for prefix in ("/visits/", topic.prefix):
         await root.delete(prefix, prefix=True)
