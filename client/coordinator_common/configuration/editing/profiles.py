@@ -21,6 +21,7 @@ from coordinator_common.configuration.editing.edits import (
     NO_POSITION,
     CannotEdit,
     Edit,
+    Path,
     is_within,
     path_of,
 )
@@ -416,10 +417,21 @@ def _hides(winner: Source, change: Change) -> str:
 def _unseals(old: Any, new: Any) -> bool:
     """Returns whether `new` has a value in clear where `old` has a sealed one. A placeholder reveals nothing."""
     if isinstance(old, dict) and isinstance(new, dict):
-        return any(_unseals(old[name], new[name]) for name in old.keys() & new.keys())
+        now = dict(_by_path(new))
+        return any(
+            _unseals(each, now.get(at)) for at, each in _by_path(old) if not isinstance(each, dict)
+        )
     if isinstance(old, list) and isinstance(new, list):
         return any(_unseals(a, b) for a, b in zip(old, new, strict=False) if b not in old)
     return is_sealed(old) and not is_empty(new) and not str(new).startswith((PREFIX, "${"))
+
+
+def _by_path(section: dict[str, Any], outer: Path = ()) -> Iterator[tuple[Path, Any]]:
+    """Yields the values and sections within a section, each with the path that all spellings of its name share."""
+    for name, value in section.items():
+        yield (path := outer + Edit(name).path), value
+        if isinstance(value, dict):
+            yield from _by_path(value, path)
 
 
 def _value_in(properties: Properties, edit: Edit, *, as_written: bool = False) -> tuple[Any, ...]:
