@@ -21,6 +21,10 @@ from coordinator.http_framework.openapi import Description
 from coordinator.plugins.interface import STALE, Caller, Host
 
 
+class _NoParameters(msgspec.Struct):
+    """The query of an endpoint that declares none."""
+
+
 def _api_key(request: web.Request) -> str:
     """Returns the token in `X-API-Key`, which OpenFeature clients may use. `Authorization` takes precedence."""
     return "" if request.headers.get(hdrs.AUTHORIZATION) else request.headers.get("X-API-Key", "")
@@ -82,6 +86,9 @@ class JsonApi:
         arguments: dict[str, Any] = {}
         if endpoint.query is not None:
             arguments["query"] = read_query(endpoint.query, variables, query)
+        elif endpoint.method != "GET":
+            # A change must not ignore a parameter such as `dry_run`, so refuse them all.
+            read_query(_NoParameters, {}, query)
         if endpoint.authorise is not None:
             endpoint.authorise(call.node, arguments.get("query"))
         if endpoint.body is not None:

@@ -33,6 +33,18 @@ async def test_every_endpoint_is_described(rest: Rest) -> None:
         assert operation["summary"].endswith(".") and operation["responses"]
 
 
+async def test_no_change_ignores_an_unknown_parameter(rest: Rest) -> None:
+    changing = [each for each in rest.gateway._endpoints if each.method != "GET"]
+    assert len(changing) > 25
+    for endpoint in changing:
+        path = re.sub(r"\{(/?)\w+\}", r"\g<1>1", endpoint.path)
+        refused = await rest.ask(endpoint.method, f"{path}?trial=true", b"{}")
+        assert refused.json.get("error") == "trial: is no parameter of this path", endpoint.path
+    # An empty query names no parameter, and a read may carry one that defeats a cache.
+    assert (await rest.ask("POST", "/txn?", b"{}")).status == 200
+    assert (await rest.get("/me?_=1")).status == 200
+
+
 async def test_what_is_described(rest: Rest) -> None:
     document = (await rest.get("/openapi.json")).json
     write = document["paths"]["/api/v1/keys/{name}"]["put"]
