@@ -237,9 +237,9 @@ class Options:
             token=token,
             token_file=token_file,
         )
-        if self.cert_file and not (user or os.environ.get(USER_VARIABLE)):
-            client._connection.login.prefer_certificate(self.certificate)
         try:
+            if self.cert_file and not (user or os.environ.get(USER_VARIABLE)):
+                client._connection.login.prefer_certificate(self.certificate)
             _check_one_cluster(client, self.timeout_s)
         except BaseException:
             client.close()

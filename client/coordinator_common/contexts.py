@@ -136,13 +136,16 @@ class Target:
     """The addresses of the nodes, without `http://` and `https://`."""
     tls: Tls | None
     user: str | None
+    certificate: str = ""
+    """The path of the context's own client certificate; empty if it has none."""
 
 
 def find_target(chosen: str = "") -> Target:
     """Returns the cluster that `coordctl --context CHOSEN` would connect to. Raises InvalidArgument."""
     context = chosen_context(chosen)
     endpoints, needs_tls = without_schemes(context["endpoints"])
-    return Target(endpoints, tls_of(context) or (Tls() if needs_tls else None), context.get("user"))
+    tls = tls_of(context) or (Tls() if needs_tls else None)
+    return Target(endpoints, tls, context.get("user"), context.get("cert_file", ""))
 
 
 def _read(path: Path) -> dict[str, Any]:

@@ -34,7 +34,12 @@ from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport.credentials import Credentials, find_credentials
+from coordinator_client._transport.credentials import (
+    USER_VARIABLE,
+    Credentials,
+    beside_certificate,
+    find_credentials,
+)
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 from coordinator_common import lazy, session_marks, validation
 from coordinator_common.tls_settings import Tls, is_needed_for
@@ -792,7 +797,7 @@ def connect(
     requires a login. Instead, give an API token in `token`, or in the file `token_file`, which is read again when the
     cluster refuses the token. The default is the first of these that is set: $COORDINATOR_USER with
     $COORDINATOR_PASSWORD; $COORDINATOR_TOKEN_FILE; the login that `coordctl login` has stored; the client certificate
-    in `tls`; $COORDINATOR_TOKEN.
+    in `tls`; $COORDINATOR_TOKEN. A context's certificate precedes a login that was not made with it.
 
     The client logs in again whenever its login has become invalid, also after it has changed its own password. It picks
     up a newer `coordctl login` of the same user.
@@ -815,10 +820,12 @@ def connect(
     # The default is `...`, not None. A program that passes `os.environ.get(…)` passes None if the variable is unset,
     # and that mistake must not silently connect the program to the default cluster.
     inherits = endpoints is not ... and (tls, password, token, token_file) == (None,) * 4
+    certificate = ""
     if endpoints is ...:
         with lazy.importing():
             from coordinator_common.contexts import find_target
         target = find_target()
+        certificate = target.certificate if tls is None else ""
         endpoints, tls = target.endpoints, target.tls if tls is None else tls
         user = target.user if (user, token, token_file) == (None, None, None) else user
     addresses = calls.parse_urls(endpoints)[0]
@@ -830,6 +837,8 @@ def connect(
         token_file=token_file,
         has_certificate=isinstance(tls, Tls) and tls.cert_file is not None,
     )
+    if certificate and not (user or os.environ.get(USER_VARIABLE)):
+        credentials = beside_certificate(credentials, certificate)
     secret = inherits and (credentials.password or credentials.token)
     if secret and "://" not in "".join(endpoints) and is_needed_for(addresses):
         raise errors.InvalidArgument(

@@ -106,6 +106,38 @@ def find_credentials(
     return Credentials(find_stored=find_stored)
 
 
+def beside_certificate(found: Credentials, path: str) -> Credentials:
+    """Returns the credentials for a caller who has chosen the certificate at `path`, and has named no user.
+
+    A stored login counts only if it was made with that certificate. A login of 0.8.0 does not record that, so it raises
+    InvalidArgument if the certificate has another name: that may be the intended user, or only open the port.
+    """
+
+    def find_stored() -> Credentials | None:
+        stored = found.find_stored()
+        return stored if stored and stored.certificate == path else None
+
+    if found.certificate == path or (found.token and not found.user):
+        return found
+    if not found.user or found.certificate is not None:
+        return Credentials(find_stored=find_stored)
+    with lazy.importing():
+        from coordinator_common.certificates.x509 import parse_pem
+    # A pipe can be read only once.
+    chain = (
+        parse_pem(Path(path).read_bytes())
+        if os.path.isfile(path) and os.access(path, os.R_OK)
+        else []
+    )
+    if chain and chain[0].name in ("", found.user):
+        return found
+    raise InvalidArgument(
+        f"an earlier release stored your login as {validation.shown(found.user)}, so it is unclear whether you mean "
+        f"that user or the certificate {validation.shown(chain[0].name) if chain else path}: repeat `coordctl login` "
+        "as you first ran it, or end the login with `coordctl logout`"
+    )
+
+
 def _is_signed_on(user: str) -> bool:
     with lazy.importing():
         from coordinator_common.sign_on import is_signed_on

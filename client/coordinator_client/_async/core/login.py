@@ -5,7 +5,7 @@ from dataclasses import replace
 from coordinator_client._async.core.single_flight import SingleFlight
 from coordinator_client._model import calls
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport.credentials import Credentials, read_token
+from coordinator_client._transport.credentials import Credentials, beside_certificate, read_token
 from coordinator_client._transport.failures import RETRY_TIME_S_MIN, CallFailed, Code, Failure
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import auth_pb2
@@ -103,9 +103,9 @@ class Login:
         self._next_password = ""
 
     def prefer_certificate(self, path: str) -> None:
-        """Drops a stored login that was not made with this certificate. Call it before the client's first request."""
-        if self._credentials.certificate not in (None, path):
-            self.drop()
+        """Applies `beside_certificate`. Call it before the client's first request."""
+        self._credentials = beside_certificate(self._credentials, path)
+        self.token = self._credentials.token
 
     def drop(self) -> None:
         """Makes the client do without a token. Call it before the client's first request."""
