@@ -13,6 +13,7 @@ from coordctl import arguments, output, secrets
 from coordctl.config_effect import report_effect, undo_command, wait_option
 from coordctl.config_files.layout import profile_in
 from coordctl.config_files.stored import SCHEMAS, read_entries
+from coordctl.config_sealing import check_stays_sealed, has_store_password
 from coordctl.edits import put_keeping_session
 from coordctl.options import EXIT_FAILED, options, print_error, warn
 from coordctl.readable import read_readable
@@ -246,8 +247,12 @@ def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
     place = replace(place, format=place.format or Path(file.name).name.rpartition(".")[2].lower())
     if place.format not in FORMATS:
         raise click.UsageError(f"the format is unknown: add --format {'|'.join(FORMATS)}")
+    if has_store_password(content := file.read()):
+        raise InvalidArgument(
+            f"{arguments.name_of(file)} has the password of a key store: give it only to the programs"
+        )
     try:
-        return place, review.checked(place, file.read())
+        return place, review.checked(place, content)
     except InvalidDocument as error:
         raise InvalidArgument(f"{arguments.name_of(file)}: {error}") from None
 
@@ -321,6 +326,7 @@ def put(
         entries = read_entries(client, application)
         _check_write(arguments.name_of(file), place.key, text.encode(), entries)
         _check_profile(file, application, entries)
+        check_stays_sealed(place, text.encode(), entries)
         revision = put_keeping_session(client, place.key, text).revision
         _written(place.key, revision)
         for warning in review.warnings(place, entries.get(key), entries | {key: text.encode()}):
@@ -387,7 +393,7 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
     "--overwrite",
     is_flag=True,
     help="With --percent 100, replace the current document with the new version, even if that undoes changes made "
-    "since the rollout began.",
+    "since the rollout began. Also let FILE replace sealed values in clear.",
 )
 @wait_option
 @secrets.show_secrets_option
@@ -416,9 +422,9 @@ def rollout(
         next_key = document.name + NEXT
         before = client.get(next_key)
         following = None if before is None else read_next(before.value)
+        place = place_of(document.key)
+        assert place is not None
         if file is not None:
-            place = place_of(document.key)
-            assert place is not None
             following = NextVersion(_read_file(file, place)[1])
         if following is None:
             raise click.UsageError("there is no next version yet: give its FILE")
@@ -443,6 +449,11 @@ def rollout(
                 _check_write(name, next_key, following.encode(), entries)
             if file is not None:
                 _check_profile(file, application, entries)
+                content = following.document.encode()
+                check_stays_sealed(place, content, entries, overwrite)
+                if before is not None and (replaced := read_next(before.value)):
+                    earlier = {document.key: replaced.document.encode()}
+                    check_stays_sealed(place, content, earlier, overwrite)
         done = client.txn().when(*same).then(*operations).commit()
         check_unchanged(done.succeeded)
         _written(document.name, done.revision)

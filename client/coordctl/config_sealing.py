@@ -1,4 +1,4 @@
-"""The command `config keygen`, and the options with which `config set` seals a value."""
+"""The command `config keygen`, the options with which `config set` seals a value, and what protects both from files."""
 
 import os
 import secrets
@@ -19,10 +19,13 @@ lazy from cryptography.hazmat.primitives.serialization import pkcs12
 from coordctl import arguments
 from coordctl.options import options, warn
 from coordinator_client import InvalidArgument
+from coordinator_common.configuration import review
+from coordinator_common.configuration.keys import Place
 from coordinator_common.configuration.sealed import InvalidKey, is_sealed
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.files import private
 from coordinator_common.masking import NOT_A_VALUE, has_mask
+lazy from coordinator_common.configuration.editing.profiles import unsealed_by
 lazy from coordinator_common.configuration.sealing import read_public_key, seal
 
 KEY_BITS = 3072
@@ -32,10 +35,30 @@ TYPED_SIZE_BYTES_MAX = 1000
 SPRING_HEADING = (
     "# Opens sealed values in a Spring program. Keep this file as private as its key store.\n"
 )
-"""The first line of the properties for Spring, by which `config push` knows that they are no document."""
+"""The first line of the properties for Spring, by which commands know that they are no document."""
 _ALIAS = "sealed"
 
 key_path = click.Path(path_type=Path)
+
+
+def has_store_password(content: bytes) -> bool:
+    """Returns whether a file is the NAME.properties of `config keygen`."""
+    return SPRING_HEADING.strip().encode() in content
+
+
+def check_stays_sealed(
+    place: Place, content: bytes, entries: review.Entries, overwrite: bool | None = None
+) -> None:
+    """Raises InvalidArgument if a document unseals a value. `overwrite` is None if the command has no such option."""
+    if names := unsealed_by(place, content, entries):
+        what = f"{place.key}: the sealed value of {review.some(names)}"
+        if not overwrite:
+            way = "change it with `coordctl edit`" if overwrite is None else "add --overwrite"
+            raise InvalidArgument(
+                f"{what} would be replaced in clear, so nothing was written: give the file the sealed value, which "
+                f"`config set --sealed` stores and `config pull` fetches, or {way} if it is no longer secret"
+            )
+        warn(f"{what} is replaced in clear")
 
 
 @contextmanager

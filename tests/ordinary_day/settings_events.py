@@ -96,6 +96,14 @@ async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
     day.judge.require(prices == ["2", "2"], f"beside a sealed value, the prices were {prices}")
     # The application overrides it with a password that is no secret.
     await day.production.coordctl("config", "set", "stall", "-p", "stall", "mail.password=test")
+    # A file may replace a sealed value with another one or a placeholder, and may remove it.
+    file = Path(tempfile.mkdtemp(dir=day.production.folder), "stall.yaml")
+    for text in (
+        "{a: '{cipher}01', b: '{cipher}01', c: '{cipher}01'}",
+        "{a: '{cipher}02', b: '${B:}'}",
+    ):
+        file.write_text(text)
+        await day.production.coordctl("config", "put", "stall", str(file), "-p", "stall")
     await root.delete(shared)
     await root.delete("/config/stall/", prefix=True)
 

@@ -36,7 +36,7 @@ from coordctl.config_files.layout import (
 )
 from coordctl.config_files.memory import Memory, OtherChange
 from coordctl.config_files.stored import Stored, read_schemas, read_stored, refuse_application
-from coordctl.config_sealing import SPRING_HEADING
+from coordctl.config_sealing import check_stays_sealed
 from coordctl.options import (
     EXIT_FAILED,
     EXIT_USAGE,
@@ -189,7 +189,8 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
 @click.option(
     "--overwrite",
     is_flag=True,
-    help="Also undo changes that were made to these documents in another way since they were pushed.",
+    help="Also undo changes that were made to these documents in another way since they were pushed, and replace "
+    "sealed values in clear.",
 )
 @click.option(
     "--message",
@@ -240,12 +241,10 @@ def push(
     folder = read_folder(directory, exclude)
     for path in folder.skipped:
         warn(f"{path} is skipped: it is no document")
-    if private := [
-        path for path, content in folder.files.items() if SPRING_HEADING.strip().encode() in content
-    ]:
+    if folder.passwords:
         _refuse(
             f"{path} has the password of a key store: move it and the private keys out of {directory}"
-            for path in private
+            for path in folder.passwords
         )
     if not folder.files and not (prune and applications):
         _refuse([f"{directory} has no documents: their names end with {', '.join(FORMATS)}"])
@@ -278,6 +277,9 @@ def push(
         _review(client, changes, stored, dry_run)
         memory = Memory(client, stored)
         _protect_other_changes(memory, stored, changes, overwrite, show_values)
+        entries = stored.entries
+        for change in changes:
+            check_stays_sealed(change.place, change.after or b"", entries, overwrite)
         _check_recording(memory, changes, message)
         covered = places | {each.place for each in changes}
         for path, match in matches.items():

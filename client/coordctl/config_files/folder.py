@@ -10,6 +10,7 @@ from pathlib import Path, PurePosixPath
 from typing import NoReturn
 
 from coordctl.config_files.layout import format_of, is_document
+from coordctl.config_sealing import has_store_password
 from coordinator_common.configuration.documents import read_properties
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.files import private
@@ -33,6 +34,8 @@ class Folder:
     """Links to folders, which are not followed."""
     excluded: list[PurePosixPath] = field(default_factory=list)
     """The paths of the documents that match an `--exclude` pattern."""
+    passwords: list[PurePosixPath] = field(default_factory=list)
+    """The files of `config keygen` that have the password of a key store. They only look like documents."""
 
     def is_excluded(self, path: PurePosixPath) -> bool:
         """Returns whether a path is to be ignored, whether or not it exists."""
@@ -58,6 +61,9 @@ class Folder:
         target = self.root / path
         if not target.parent.resolve().is_relative_to(self.root.resolve()):
             raise OSError(errno.EINVAL, "a link leads out of the folder", str(target))
+        if path in self.passwords:
+            reason = "it has the password of a key store: move it out of the folder"
+            raise OSError(errno.EEXIST, reason, str(target))
         if target.is_symlink():
             raise OSError(errno.EINVAL, "it is a link, and its document differs", str(target))
         if path not in self.files and target.exists():
@@ -96,7 +102,10 @@ def read_folder(root: Path, excluded: Sequence[str]) -> Folder:
             elif is_excluded(path):
                 found.excluded.append(path)
             elif (root / path).is_file():
-                found.files[path] = (root / path).read_bytes()
+                if has_store_password(content := (root / path).read_bytes()):
+                    found.passwords.append(path)
+                else:
+                    found.files[path] = content
             else:
                 raise OSError(errno.EINVAL, "it is no regular file", str(root / path))
     return found

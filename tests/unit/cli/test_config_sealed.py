@@ -83,6 +83,23 @@ def test_keys_are_private_and_are_neither_overwritten_nor_pushed(live, monkeypat
     assert not live.values("/config/")
 
 
+@pytest.mark.parametrize("options", [(), ("--prune",), ("--prune", "--application", "shop")])
+def test_a_pull_leaves_the_password_of_a_key_store_alone(live, options):
+    before = {file: file.read_bytes() for file in Path().iterdir()}
+    live.client.put(DEFAULT, "pool: 1")
+    assert ".properties" not in live.run("config", "pull", ".", *options).output
+    live.client.put("/config/shop/default.properties", "size=1")
+    assert "key store" in live.run("config", "pull", ".", *options, code=1).stderr
+    assert {file: file.read_bytes() for file in before} == before
+
+
+@pytest.mark.parametrize("command", ["put", "rollout"])
+def test_the_password_of_a_key_store_is_no_document(live, command):
+    live.client.put("/config/shop/default.properties", "pool=1")
+    assert "key store" in live.run("config", command, "shop", "shop.properties", code=2).stderr
+    assert len(live.values("/config/")) == 1
+
+
 def test_only_a_program_with_the_key_reads_it(live):
     live.client.put(SHARED, "url: pg://shop:${password}@db")
     store(live, "password", SECRET + "\n")
@@ -234,6 +251,70 @@ def test_a_sealed_value_can_be_overridden_replaced_and_removed(live):
     for words in (["db.password=${PASSWORD}"], ["db.password="], ["--unset", "db.password"]):
         store(live, "db.password", SECRET)
         live.run("config", "set", "shop", *words)
+
+
+UPLOADS = {
+    "put": ("config", "put", "shop", "git/shop.yaml"),
+    "push": ("config", "push", "git"),
+    "rollout": ("config", "rollout", "shop", "git/shop.yaml", "--percent", "10"),
+    "whole rollout": ("config", "rollout", "shop", "git/shop.yaml", "--percent", "100"),
+}
+IN_DEV = "\n---\nspring.config.activate.on-profile: dev\n"
+
+
+def write_file(text, name="shop.yaml"):
+    Path("git").mkdir(exist_ok=True)
+    Path("git", name).write_text(text.replace("OLD", "{cipher}01").replace("NEW", "{cipher}02"))
+
+
+@pytest.mark.parametrize("way", UPLOADS)
+def test_a_file_does_not_replace_a_sealed_value_in_clear(live, way):
+    for old, new in [
+        ("db: {password: 'OLD'}", "db: {password: TR0UB4DOR}"),
+        ("db: {pass-word: 'OLD'}", "db.passWord: TR0UB4DOR"),
+        ("db: [{key: 'OLD'}]", "db: [{key: TR0UB4DOR}]"),
+        ("db: 'OLD'", f"a: 1{IN_DEV}a: 2\n---\ndb: TR0UB4DOR"),
+        (f"db: TR0UB4DOR{IN_DEV}db: 'OLD'", f"db: TR0UB4DOR{IN_DEV}db: TR0UB4DOR"),
+    ]:
+        write_file(old)
+        live.run(*UPLOADS["push"], "--overwrite")
+        before = live.values("/config/")
+        write_file(new)
+        done = live.run(*UPLOADS[way], code=2)
+        assert "--sealed" in done.stderr and "db" in done.stderr and "TR0UB4DOR" not in done.output
+        assert live.values("/config/") == before
+    if way != "put":
+        assert "in clear" in live.run(*UPLOADS[way], "--overwrite").stderr
+    if way == "rollout":
+        live.run("config", "rollout", "shop", "--percent", "100")
+
+
+def test_another_format_or_a_second_rollout_does_not_unseal_a_value(live):
+    write_file("db: 'OLD'")
+    live.run(*UPLOADS["push"])
+    write_file("db: 'OLD'\nmail: 'OLD'")
+    live.run(*UPLOADS["rollout"])
+    write_file("db: 'OLD'\nmail: clear")
+    assert "--sealed" in live.run(*UPLOADS["rollout"], code=2).stderr
+    Path("git/shop.yaml").unlink()
+    write_file("db=clear", "shop.properties")
+    for words in ("push", "git", "--prune"), ("put", "shop", "git/shop.properties"):
+        assert "--sealed" in live.run("config", *words, code=2).stderr
+
+
+@pytest.mark.parametrize("way", UPLOADS)
+def test_a_file_may_change_a_sealed_value_in_other_ways(live, way):
+    write_file(f"a: 'OLD'\nb: 'OLD'\nc: 'OLD'\nd: [x, 'OLD']\ne: 'OLD'\nf: 'OLD'{IN_DEV}f: dev")
+    live.run(*UPLOADS["push"])
+    write_file(f"a: 'NEW'\nb: ${{B}}\nc: ''\nd: ['OLD', x]\nf: 'OLD'{IN_DEV}f: other\na: dev")
+    assert "in clear" not in live.run(*UPLOADS[way]).stderr
+
+
+def test_a_rollback_may_restore_a_value_in_clear(live):
+    revision = live.client.put(DEFAULT, "password: old").revision
+    store(live, "password", SECRET)
+    live.run("config", "rollback", "shop", str(revision))
+    assert live.client.get(DEFAULT).text == "password: old"
 
 
 def test_a_sealed_number_passes_a_schema_and_gets_its_type(live):

@@ -12,6 +12,7 @@ them as keys of a mapping.
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Any
 
 from coordinator_common.configuration import review
@@ -412,6 +413,48 @@ def _hides(winner: Source, change: Change) -> str:
     whose = "" if profile == change.place.profile else f" in the profile {profile}"
     where = key if winner.place.format else f"a single value below {key}"
     return f"{where} takes precedence, so this value of {change.name} has no effect{whose}"
+
+
+def unsealed_by(place: Place, content: bytes, entries: Mapping[bytes, bytes]) -> list[str]:
+    """Returns the properties that are sealed in a stored document of the profile, and newly in clear in `content`.
+
+    Only parts with the same condition are compared, because a profile may override a sealed value.
+    """
+
+    def parts(format: str, text: bytes) -> list[tuple[object, Properties]]:
+        at = replace(place, format=format)
+        documents = Documents([(at.key.encode(), text)], Request((at.application,), label=at.label))
+        with suppress(InvalidDocument):
+            return [
+                ((each.directives.on_profile, each.directives.on_platform), each.properties)
+                for each in documents.parts(at)
+            ]
+        return []
+
+    stored = {
+        format: parts(format, text)
+        for format in FORMATS
+        if (text := entries.get(replace(place, format=format).key.encode()))
+    }
+    found = set()
+    for condition, new in parts(place.format, content):
+        olds = [old for each in stored.values() for when, old in each if when == condition]
+        own = [old for when, old in stored.get(place.format, ()) if when == condition]
+        for old in olds:
+            for name in (each for each in old if is_sealed(old[each])):
+                if is_sealed(new.get(name)):
+                    continue
+                # A list is compared as a whole, so that its elements may move.
+                steps = takewhile(
+                    lambda step: step.kind not in (Kind.INDEX, Kind.ITEM), steps_of(name)
+                )
+                edit = Edit(join(tuple(steps)))
+                now = _value_in(new, edit)
+                if _unseals([*_value_in(old, edit)], [*now]) and all(
+                    _value_in(each, edit) != now for each in own
+                ):
+                    found.add(edit.name)
+    return sorted(found)
 
 
 def _unseals(old: Any, new: Any) -> bool:
