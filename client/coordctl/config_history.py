@@ -15,6 +15,7 @@ from coordctl.config_effect import (
     wait_option,
 )
 from coordctl.options import options, warn
+from coordctl.readable import report_unwritable
 from coordinator_client import (
     Client,
     Delete,
@@ -41,6 +42,7 @@ from coordinator_common.configuration.rollbacks import (
     plan_rollback,
     state_of,
 )
+from coordinator_common.configuration.shown_names import count_masks
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.printing import visible
 
@@ -219,6 +221,7 @@ def rollback(
             now = _read(client, application, document)
             plan = _plan(now, then, document or prefix_of(application).encode(), revision)
             if dry_run or not plan.values:
+                report_unwritable(client, plan.values)
                 _print(plan, None)
                 if wait and not plan.values:
                     report_standing_refusals(client, now)
@@ -270,7 +273,7 @@ def _print(plan: Plan, revision: int | None) -> None:
     lines = []
     for key, value in plan.values.items():
         verbs = ("deleted", "restored") if revision else ("would delete", "would restore")
-        names = visible(", ".join(plan.properties[key]))
+        names = visible(", ".join(count_masks(plan.properties[key])))
         lines.append(f"{verbs[value is not None]} {output.key(key)}{': ' * bool(names)}{names}")
     result = {
         "revision": revision,

@@ -20,6 +20,7 @@ from coordctl.config_effect import report_effect, undo_command, wait_option
 from coordctl.config_sealing import key_path, usable_keys
 from coordctl.options import EXIT_FAILED, options, print_error, warn
 from coordctl.passwords import read_password
+from coordctl.readable import report_unwritable
 from coordinator_client import InvalidArgument, Key, KeyValue, PermissionDenied, Put
 from coordinator_common.configuration.documents import read_properties
 from coordinator_common.configuration.keys import FILES, SHARED, Place, place_of, prefix_of
@@ -169,6 +170,8 @@ def reseal(
             done = client.txn().when(*same).then(*puts).commit(bulk=True)
             check_unchanged(done.succeeded)
             revision = done.revision
+        if dry_run:
+            report_unwritable(client, (kv.key for kv, _ in writes))
         _print(outcomes, dry_run, revision)
         if left:
             print_error(

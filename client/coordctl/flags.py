@@ -16,7 +16,7 @@ from coordctl import arguments, secrets
 from coordctl.edits import report_session
 from coordctl.keys import fail_not_found
 from coordctl.options import connected, options, print_error
-from coordctl.readable import read_readable, report_partial, rights_of
+from coordctl.readable import read_readable, report_partial, report_unwritable, rights_of
 from coordinator_client import Access, Client, KeyValue
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
@@ -441,14 +441,19 @@ def import_flags(file: BinaryIO, dry_run: bool) -> None:
         found = read_flagd(file.read())
     except Fault as fault:
         raise InvalidArgument(f"{arguments.name_of(file)}: {fault}") from None
-    written = (plan_flags if dry_run else replace_flags)(connected(), found)
+    client = connected()
+    written = (plan_flags if dry_run else replace_flags)(client, found)
+    changes = describe_changes(client, written) if dry_run else []
     report_left_out(found.left_out)
     if found.notice:
         print_error(found.notice)
-    show_imported(written, {"left_out": found.left_out, "notice": found.notice}, dry_run=dry_run)
+    details = {"left_out": found.left_out, "notice": found.notice}
+    show_imported(written, changes, details, dry_run=dry_run)
 
 
-def show_imported(written: Plan, details: dict[str, Any], *, dry_run: bool) -> None:
+def show_imported(
+    written: Plan, changes: list[dict[str, str]], details: dict[str, Any], *, dry_run: bool
+) -> None:
     """Prints the result of an import. `details` are further fields for the output in JSON."""
     kept_off, stopped, reduced = {}, {}, {}
     for name, (kv, kept) in written.items():
@@ -459,7 +464,6 @@ def show_imported(written: Plan, details: dict[str, Any], *, dry_run: bool) -> N
         elif kv is not None and (gets := gets_if_reduced(kv.value, kept.value)):
             reduced[name] = gets
     notices = [each for name, (_, kept) in written.items() for each in kept.notices(name)]
-    changes = [describe_change(name, *each) for name, each in written.items() if dry_run]
     printer = options().printer
     if printer.as_json:
         details |= {
@@ -484,6 +488,18 @@ def show_imported(written: Plan, details: dict[str, Any], *, dry_run: bool) -> N
         printer.line(reduced_notice(name, gets))
     if dry_run:
         printer.line("dry run: nothing was changed")
+
+
+def describe_changes(client: Client, plan: Plan) -> list[dict[str, str]]:
+    """Returns the rows of a dry run, and warns of missing rights. A flag that the user may not read may exist."""
+    report_unwritable(client, ((ROOT + name).encode() for name in plan))
+    rights = rights_of(client)
+    return [
+        describe_change(name, *each)
+        if rights.allow(Access.READ, ROOT + name)
+        else {"key": name, "change": "unknown", "gets": "unknown"}
+        for name, each in plan.items()
+    ]
 
 
 def describe_change(name: str, kv: KeyValue | None, kept: Replacement) -> dict[str, str]:

@@ -1,10 +1,11 @@
 """Reads what the user may read, without attempts that the audit log would record as denied."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
+from coordctl import output
 from coordctl.calls import ask
 from coordctl.key_hints import TIMEOUT_S
-from coordctl.options import options, print_error
+from coordctl.options import options, print_error, warn
 from coordinator_client import Access, Client, CoordinatorError, KeyValue
 from coordinator_client._model import calls
 from coordinator_client._sync.core.own_rights import OwnRights, own_rights
@@ -39,6 +40,13 @@ def lacks_root(client: Client) -> bool:
 def report_partial(what: str) -> None:
     """Tells the user that a list may be incomplete. `what` is a plural, such as "flags"."""
     print_error(f"{what} that you may not see are left out")
+
+
+def report_unwritable(client: Client, keys: Iterable[bytes]) -> None:
+    """Warns of the keys of a dry run that the user may not write. That is no failure, as a reviewer may only read."""
+    rights = rights_of(client)
+    if denied := [output.key(key) for key in sorted(keys) if not rights.allow(Access.WRITE, key)]:
+        warn(f"a real run would be denied: you may not write {', '.join(denied)}")
 
 
 def read_readable(client: Client, prefix: str, what: str = "") -> Sequence[KeyValue]:

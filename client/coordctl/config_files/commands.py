@@ -44,7 +44,7 @@ from coordctl.options import (
     print_error,
     warn,
 )
-from coordctl.readable import report_partial
+from coordctl.readable import report_partial, report_unwritable
 from coordinator_client import Client, Delete, Key, LimitExceeded, Put
 from coordinator_common.configuration import review
 from coordinator_common.configuration.changes import changed_properties
@@ -56,6 +56,7 @@ from coordinator_common.configuration.keys import (
 )
 from coordinator_common.configuration.pushes import MESSAGE_CHARACTERS_MAX, record_key
 from coordinator_common.configuration.rollouts import NEXT
+from coordinator_common.configuration.shown_names import count_masks
 from coordinator_common.configuration.text import InvalidDocument, decode
 
 ATTEMPTS_MAX = 10
@@ -226,7 +227,8 @@ def push(
     """Uploads the documents in DIR in one transaction. DIR has the layout of a Spring Cloud Config repository.
 
     The command first prints how the files differ from the stored documents. Without a terminal, as in CI, it prints
-    only the names of the changed properties, because a mask may miss a secret.
+    only the names of the changed properties, because a mask may miss a secret. Properties with an odd name or no value
+    are only counted.
 
     Nothing changes if `config put` would refuse a changed file, if a file's name can be read in two ways and neither
     the other files nor the stored documents decide, or if somebody changes one of these documents at the same time.
@@ -300,7 +302,9 @@ def push(
             )
 
         revision = None
-        if not dry_run:
+        if dry_run:
+            report_unwritable(client, (each.key for each in changes))
+        else:
             if message is None:
                 message = describe_commit(folder) if changes else ""
             revision = _commit(client, changes, places, stored, memory, message, is_dropped)
@@ -493,7 +497,7 @@ def _show(key: bytes, before: bytes | None, after: bytes | None, show_values: bo
         for line in secrets.difference(key, before, after):
             printer.line(line)
     else:
-        names = ", ".join(changed_properties(key, before, after))
+        names = ", ".join(count_masks(changed_properties(key, before, after, masked=True)))
         printer.line(f"{output.key(key)}: {names or 'only comments or the layout'}")
 
 

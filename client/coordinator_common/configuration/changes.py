@@ -10,6 +10,7 @@ from coordinator_common.configuration.keys import FILES, place_of
 from coordinator_common.configuration.names import written_of
 from coordinator_common.configuration.pushes import is_record
 from coordinator_common.configuration.rollouts import NEXT, read_next
+from coordinator_common.configuration.shown_names import shown_name
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.configuration.values import budgeted
 from coordinator_common.sizes import size_text
@@ -29,10 +30,13 @@ def differences(
     }
 
 
-def changed_properties(key: bytes, before: bytes | None, after: bytes | None) -> list[str]:
+def changed_properties(
+    key: bytes, before: bytes | None, after: bytes | None, *, masked: bool = False
+) -> list[str]:
     """Returns the names of the properties that differ between two values of a key. None means that it is absent.
 
     A value that can't be parsed counts as having no properties. For a rollout, the next versions are compared.
+    With `masked`, a mask stands for each name that may be a secret.
     """
     place = place_of(key.removesuffix(NEXT.encode()))
     if place is None or place.name.startswith(FILES):
@@ -52,7 +56,11 @@ def changed_properties(key: bytes, before: bytes | None, after: bytes | None) ->
             return {}
 
     old, new = values(before), values(after)
-    return sorted({str(each[1]) for each in old | new if old.get(each) != new.get(each)})
+    changed = {str(each[1]): each for each in old | new if old.get(each) != new.get(each)}
+    return sorted(
+        shown_name(name, old.get(each), new.get(each)) if masked else name
+        for name, each in changed.items()
+    )
 
 
 def show_difference(

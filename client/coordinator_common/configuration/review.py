@@ -11,6 +11,7 @@ from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.names import Kind, join, steps_of, written_of
 from coordinator_common.configuration.profiles import check_conditions
 from coordinator_common.configuration.rollouts import NEXT, read_next
+from coordinator_common.configuration.shown_names import count_masks, shown_name
 from coordinator_common.configuration.sources import Documents, Request
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.configuration.values import Leaf, budgeted
@@ -286,7 +287,7 @@ def warnings(place: Place, before: bytes | None, entries: Entries) -> Iterator[s
         winner = (
             f"{other.key} hides" if other.format else f"the single values below {other.key} hide"
         )
-        yield f"{place.key}: {winner} {some(names)}"
+        yield f"{place.key}: {winner} {some(count_masks(names))}"
 
 
 def rollout_warnings(place: Place, entries: Entries) -> Iterator[str]:
@@ -317,7 +318,8 @@ def _hidden(place: Place, entries: Entries) -> dict[Place, list[str]]:
     for source in merged.sources:
         for name, other in merged.hidden_in(source).items() if source.place == place else ():
             if other.place != place:
-                names.setdefault(other.place, []).append(name)
+                shown = shown_name(name, repr(source.properties.get(name)))
+                names.setdefault(other.place, []).append(shown)
     return names
 
 

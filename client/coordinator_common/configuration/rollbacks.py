@@ -69,7 +69,10 @@ class Plan:
     values: dict[bytes, bytes | None]
     """The new value of each key that changes, in key order. None means a deletion."""
     properties: dict[bytes, list[str]]
-    """For each of these keys, the names of the properties that get another value, appear or disappear."""
+    """For each of these keys, the names of the properties that get another value, appear or disappear.
+
+    A mask stands for each name that may be a secret.
+    """
     ended_rollouts: list[bytes]
     """The documents that had a rollout at the revision, which has ended since and is not restored."""
     kept: list[bytes]
@@ -123,7 +126,7 @@ def plan_rollback(
                 f"nothing was changed, because programs can't read {_shown(key)} as it was at revision {revision}: "
                 f"{error}; choose another revision, or roll back single documents"
             ) from None
-        values[key], properties[key] = new, changed_properties(key, old, new)
+        values[key], properties[key] = new, changed_properties(key, old, new, masked=True)
     kept = sorted((key for key in now if key not in values), key=_is_single_value)
     return Plan(values, properties, [key.removesuffix(_NEXT) for key in ended], kept)
 

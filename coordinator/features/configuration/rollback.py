@@ -58,7 +58,9 @@ class RolledBack(Struct, kw_only=True):
     deleted: Annotated[list[str], Meta(description="The keys that were deleted.")]
     properties: Annotated[
         dict[str, list[str]],
-        Meta(description="The names of the changed properties, for each of these keys."),
+        Meta(
+            description="The names of the changed properties, for each of these keys. Odd names are masked."
+        ),
     ]
     ended_rollouts: Annotated[
         list[str],

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from coordinator_common.configuration.schemas.checks import Unfit, check
 from coordinator_common.masking import MASK
 
 
@@ -69,3 +70,58 @@ def test_a_flag_may_have_bullets_that_are_no_mask(live):
     definition = '{"variants": {"on": "Card •••••••• 4242"}, "defaultVariant": "on"}'
     live.run("flag", "put", "card", definition)
     assert "4242" in live.run("flag", "show", "card").stdout
+
+
+PEM = "-----BEGIN PRIVATE KEY-----\nMIIEvQhunter9w0BAQEFAASC\nhunter+a/b\n{}\n-----END PRIVATE KEY-----"
+
+
+@pytest.mark.parametrize(
+    ("format", "slip", "hidden"),
+    [
+        ("yml", "db: {password:hunter3secret}", 1),
+        ("yml", "db: {password=hunter3secret: 1}", 1),
+        ("yml", "db: {hunter}", 1),
+        ("yml", "tokens: {ghp_hunterhunterhunter: ann}", 1),
+        ("properties", "password=\nhunter", 2),
+        ("properties", "MIIEvQhunter9w0BAQEFAASC MIIEvQ", 1),
+        *(("properties", PEM.format(f"hunter{end}"), 5) for end in ("", "=", "==")),
+    ],
+)
+def test_a_secret_that_became_a_name_is_only_counted(live, tmp_path, format, slip, hidden):
+    key, pool = f"/config/shop/default.{format}", "pool: {}\n".format
+    first = live.client.put(key, pool(1)).revision
+    (tmp_path / f"shop.{format}").write_text(pool(2) + slip)
+    for words in (
+        ("push", tmp_path, "--overwrite"),
+        ("rollback", "shop", first, "--dry-run"),
+    ):
+        done = live.run("config", *words)
+        assert "hunter" not in done.output
+        assert f"{key}: pool, {hidden} not shown\n" in done.stdout
+    names = live.json("config", "rollback", "shop", first)["properties"]
+    assert names == {key: ["pool", *[MASK] * hidden]}
+
+
+def test_a_warning_names_no_secret(live, tmp_path):
+    for format in ("yml", "properties"):
+        (tmp_path / f"shop.{format}").write_text(f"MIIEvQhunter9w0BAQEFAASC: {format}\n{format}: 1")
+    done = live.run("config", "push", tmp_path)
+    assert "hides 1 not shown" in done.stderr and "hunter" not in done.output
+
+
+def test_usual_names_are_shown(live, tmp_path):
+    names = ["DB_URL", "a.oauth2ResourceServer", "größe", "hosts[0].max-size", "routes[/api/**]"]
+    live.client.put("/config/shop/default.properties", "emptied=1")
+    text = "".join(f"{name}=0\n" for name in names)
+    (tmp_path / "shop.properties").write_text(text + "emptied=")
+    pushed = live.run("config", "push", tmp_path, "--overwrite").stdout
+    assert f": {', '.join(sorted([*names, 'emptied']))}\n" in pushed
+
+
+@pytest.mark.parametrize("others", [False, {"type": "string"}])
+def test_a_schema_refuses_a_secret_that_became_a_name_without_it(others):
+    schema = json.dumps({"additionalProperties": others, "properties": {"pool": {}}}).encode()
+    for text, named in ((b"{password:hunter3secret}", MASK), (b"{typo: 1}", "typo")):
+        with pytest.raises(Unfit, match=named) as refused:
+            check(b"/config/shop/default.yml", text, schema)
+        assert "hunter" not in str(refused.value)

@@ -19,6 +19,7 @@ from coordinator_common.configuration.rollouts import NEXT, read_next
 from coordinator_common.configuration.scalars import is_ambiguous, read_integer
 from coordinator_common.configuration.schemas.shapes import shape_of_schema
 from coordinator_common.configuration.sealed import is_sealed
+from coordinator_common.configuration.shown_names import shown_name
 from coordinator_common.configuration.sources import Source
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.configuration.values import Leaf, budgeted
@@ -175,5 +176,14 @@ def _read_text(document: Any, path: _Path) -> None:
 
 
 def _explain(fault: jsonschema_rs.ValidationError) -> str:
-    path = ".".join(map(str, fault.instance_path))
-    return f"{path}: {fault.message}" if path else fault.message
+    """Returns the text of an error, with masks for the names that may be secrets."""
+    steps, message = list(map(str, fault.instance_path)), fault.message
+    if steps and fault.instance in (None, "", "="):
+        # An error about a missing value must still name its property, so only the name's form counts.
+        steps[-1] = shown_name(steps[-1], HIDDEN)
+    if isinstance(fault.kind, _Kind.AdditionalProperties | _Kind.UnevaluatedProperties):
+        names = [
+            shown_name(each, repr(_find(fault.instance, [each]))) for each in fault.kind.unexpected
+        ]
+        message = f"these properties are not allowed: {', '.join(names)}"
+    return f"{'.'.join(steps)}: {message}" if steps else message
