@@ -242,6 +242,15 @@ def test_a_sealed_value_is_not_replaced_in_clear(live, key, template, words):
     assert [kv.mod_revision for kv in stored] == [revision]
 
 
+def test_a_value_that_is_no_longer_secret_is_edited(live):
+    live.client.put(DEFAULT, f"password: '{sealed()}'")
+    Path("shop.yaml").write_text("password: public\n")
+    for command, argument in (("set", "password=public"), ("put", "shop.yaml")):
+        assert "`coordctl edit`" in live.run("config", command, "shop", argument, code=2).stderr
+    live.run("edit", DEFAULT, env={"EDITOR": "cp shop.yaml"})
+    assert live.client.get(DEFAULT).text == "password: public\n"
+
+
 def test_a_sealed_value_can_be_overridden_replaced_and_removed(live):
     live.client.put(DEFAULT, f"db: {{password: '{sealed()}', pool: 1}}")
     done = live.run("config", "set", "shop", "-p", "dev", "db.password=dev")
