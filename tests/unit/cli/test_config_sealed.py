@@ -243,7 +243,7 @@ def test_a_sealed_value_is_not_replaced_in_clear(live, key, template, words):
 
 
 def test_a_value_that_is_no_longer_secret_is_edited(live):
-    live.client.put(DEFAULT, f"password: '{sealed()}'")
+    live.client.put(DEFAULT, f"password: '{sealed()}'\n")
     Path("shop.yaml").write_text("password: public\n")
     for command, argument in (("set", "password=public"), ("put", "shop.yaml")):
         assert "`coordctl edit`" in live.run("config", command, "shop", argument, code=2).stderr
