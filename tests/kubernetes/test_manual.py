@@ -376,6 +376,9 @@ def one_values_file(admin):
     admin.run(f"{inside} put /shop/lost 1")
     admin.kubectl(f"delete --wait=false pvc/data-{PODS[0]} pod/{PODS[0]}")
     admin.wait(f"{inside} get /shop/ --prefix 2>&1 | grep 'no key starts'")
+    # For up to 30 s, Kubernetes' DNS still has the address of the former pod, which `status` reports as a fault.
+    address = admin.kubectl(f"get pod {PODS[0]} -o jsonpath={{.status.podIP}}")
+    admin.wait(f"getent hosts {PODS[0]}.coordinator-nodes.coordinator.svc | grep -wF {address}")
     admin.run(f"{inside} put /shop/kept 1\n{FETCH_FILES}{CONNECT}")
     assert "permission denied" in admin.paste(f"{inside} put /other 1").stderr
     with admin.writing():
