@@ -34,14 +34,12 @@ def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
                 if speaks_tls(_connect(endpoint))
                 else ""
             )
-        refusal = _refusal(endpoint, tls)
-        if refusal:
-            return f"{endpoint} {refusal}"
-        return (
-            f"{endpoint} does not speak TLS: connect without it"
-            if _speaks_plainly(endpoint)
-            else ""
-        )
+        try:
+            refusal = _refusal(endpoint, tls)
+        except ssl.SSLError:
+            # Greet in clear only after a failed handshake, because a node with TLS logs that as a client's mistake.
+            refusal = "does not speak TLS: connect without it" if _speaks_plainly(endpoint) else ""
+        return refusal and f"{endpoint} {refusal}"
     except OSError:
         return ""
 
@@ -85,13 +83,15 @@ def _rejects(endpoint: str, context: ssl.SSLContext) -> bool:
     """Whether a server objects to the certificate, or agrees on HTTP/2 and then closes without an answer.
 
     Closing counts only after the server has agreed on HTTP/2, because a server of another protocol would close the
-    connection too when it receives the HTTP/2 greeting.
+    connection too when it receives the HTTP/2 greeting. Raises SSLError if the handshake fails for another reason.
     """
     with _connect(endpoint) as plain:
         try:
             connection = context.wrap_socket(plain)
         except ssl.SSLError as error:
-            return bool(CERTIFICATE_ALERTS.search(error.reason or ""))
+            if CERTIFICATE_ALERTS.search(error.reason or ""):
+                return True
+            raise
         with connection:
             agreed = connection.selected_alpn_protocol() == "h2"
             try:

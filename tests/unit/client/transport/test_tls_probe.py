@@ -5,6 +5,7 @@ import pytest
 
 from coordinator_client import Tls, Unavailable, aio, connect
 from coordinator_client._async.core import connection
+from coordinator_client._transport import tls_probe
 from coordinator_client._transport.tls_probe import GREETING, find_tls_fault
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.clocks import now
@@ -55,6 +56,17 @@ async def test_the_requirements_of_a_server_are_detected(authority, tmp_path):
     stranger = Authority(tmp_path).issue("stranger")
     fault = await fault_of(greet, Tls(authority.file, *stranger), context)
     assert "does not accept the certificate" in fault
+
+
+@needs_openssl
+async def test_only_a_server_that_fails_the_handshake_is_greeted_in_clear(authority, monkeypatch):
+    """A node that is back after a restart would log the greeting as the fault of a client."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.issue("node", "127.0.0.1"))
+    assert "does not speak TLS" in await fault_of(greet, Tls(authority.file))
+    monkeypatch.setattr(tls_probe, "_speaks_plainly", pytest.fail)
+    for serve in (greet, close):
+        assert await fault_of(serve, Tls(authority.file), context) == ""
 
 
 @needs_openssl
