@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import shutil
+import sys
 import time
 from functools import partial
 from importlib import import_module
@@ -74,6 +75,9 @@ async def spend_day(
     # gRPC's own resolver would ask the machine's name server about `localhost`.
     monkeypatch.setenv("GRPC_DNS_RESOLVER", "native")
     monkeypatch.setattr(callers, "CALL_TIMEOUT_S", SETTLE_S)
+    # Commands that run in threads at once may leave the buffer of one in place, which would swallow the test's report.
+    for stream in "stdout", "stderr":
+        monkeypatch.setattr(sys, stream, getattr(sys, stream))
     seed = int(os.environ.get("SEED") or randrange(10**9))
     print(f"SEED={seed}; the logs and record.txt are in {tmp_path}")
     with (tmp_path / "record.txt").open("w") as record:
