@@ -98,6 +98,10 @@ async def views(day: Day) -> None:
 
 @bystander
 async def registered_programs(day: Day) -> None:
+    # A later change of a shared setting would refresh all Spring programs, so this one is written before they start.
+    await day.production.clients["root"].put(
+        "/config/application/stall/mail.password", programs.SEALED
+    )
     for service, (kind, number) in programs.FLEET.items():
         if kind is programs.Spring:
             await programs.change_settings(day, service)

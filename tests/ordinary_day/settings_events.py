@@ -10,6 +10,7 @@ from coordinator_client import aio
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import event
 from tests.ordinary_day.judge import RESTART
+from tests.ordinary_day.programs import SEALED
 
 ON_PROFILE = "spring.config.activate.on-profile"
 OLD = "mode: 0644\n"
@@ -85,16 +86,16 @@ async def settings_are_deployed_and_taken_back(day: Day, random: Random) -> None
 
 @event()
 async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
-    """A program that has no key, and doesn't use the secret, starts and goes on getting its changes."""
-    root, shared = day.production.clients["root"], "/config/application/stall/mail.password"
-    await root.put(shared, "clear")
+    """A program that has no key starts and goes on getting its changes. It uses neither the shared secret nor its own."""
+    root, own = day.production.clients["root"], "/config/stall/stall/db.password"
+    await root.put(own, "clear")
     async with root.config("stall", profile="stall", report_version=False) as running:
-        await root.put(shared, "{cipher}682bc583f4641835fa2db00935529366")
+        await root.put(own, SEALED)
         await running.wait_for_revision((await root.put("/config/stall/stall/price", "2")).revision)
         async with root.config("stall", profile="stall", report_version=False) as started:
             prices = [each.current.get("price") for each in (running, started)]
     day.judge.require(prices == ["2", "2"], f"beside a sealed value, the prices were {prices}")
-    # The application overrides it with a password that is no secret.
+    # The application overrides the shared secret with a password that is no secret.
     await day.production.coordctl("config", "set", "stall", "-p", "stall", "mail.password=test")
     # A file may replace a sealed value with another one or a placeholder, and may remove it.
     file = Path(tempfile.mkdtemp(dir=day.production.folder), "stall.yaml")
@@ -104,7 +105,6 @@ async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
     ):
         file.write_text(text)
         await day.production.coordctl("config", "put", "stall", str(file), "-p", "stall")
-    await root.delete(shared)
     await root.delete("/config/stall/", prefix=True)
 
 
