@@ -86,7 +86,7 @@ async def settings_are_deployed_and_taken_back(day: Day, random: Random) -> None
 
 @event()
 async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
-    """A program that has no key starts and goes on getting its changes. It uses neither the shared secret nor its own."""
+    """A program that has no key starts and goes on getting its changes. It uses no secret, shared or its own."""
     root, own = day.production.clients["root"], "/config/stall/stall/db.password"
     await root.put(own, "clear")
     async with root.config("stall", profile="stall", report_version=False) as running:
