@@ -100,7 +100,7 @@ async def views(day: Day) -> None:
 async def registered_programs(day: Day) -> None:
     # A later change of a shared setting would refresh all Spring programs, so this one is written before they start.
     await day.production.clients["root"].put(
-        "/config/application/stall/mail.password", programs.SEALED
+        "/config/application/stall/mail.password", "{cipher}682bc583f4641835fa2db00935529366"
     )
     for service, (kind, number) in programs.FLEET.items():
         if kind is programs.Spring:

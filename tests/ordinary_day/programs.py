@@ -18,8 +18,6 @@ DRAIN_S = 2
 WARM_UP_S = 2
 MAY_HAVE_MISSED_S = 305
 """A new Spring program may be refreshed for a change in the five minutes before it registered."""
-SEALED = "{cipher}682bc583f4641835fa2db00935529366"
-"""A sealed value for which no program has the key."""
 
 
 class Recorded(Renewing):

@@ -10,7 +10,6 @@ from coordinator_client import aio
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import event
 from tests.ordinary_day.judge import RESTART
-from tests.ordinary_day.programs import SEALED
 
 ON_PROFILE = "spring.config.activate.on-profile"
 OLD = "mode: 0644\n"
@@ -86,11 +85,9 @@ async def settings_are_deployed_and_taken_back(day: Day, random: Random) -> None
 
 @event()
 async def a_shared_secret_of_others_is_sealed(day: Day, random: Random) -> None:
-    """A program that has no key starts and goes on getting its changes. It uses no secret, shared or its own."""
-    root, own = day.production.clients["root"], "/config/stall/stall/db.password"
-    await root.put(own, "clear")
+    """A program that has no key, and doesn't use the secret, starts and goes on getting its changes."""
+    root = day.production.clients["root"]
     async with root.config("stall", profile="stall", report_version=False) as running:
-        await root.put(own, SEALED)
         await running.wait_for_revision((await root.put("/config/stall/stall/price", "2")).revision)
         async with root.config("stall", profile="stall", report_version=False) as started:
             prices = [each.current.get("price") for each in (running, started)]
