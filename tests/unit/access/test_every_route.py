@@ -210,7 +210,7 @@ class Cases:
             "POST /webhooks/{id}/test": None,
         }
 
-    def path_of(self, route: str) -> str:
+    def path_of(self, verb: str, route: str) -> str:
         names = {
             "service": self.service,
             "instance": self.id,
@@ -224,7 +224,7 @@ class Cases:
             "machine": self.caller,
         }
         query = {"/key": f"?name={self.key}", "/quotas": "?prefix=/services/bank/"}.get(route, "")
-        query = "?name=bank" if route in ("/users", "/roles") else query
+        query = "?name=bank" if route in ("/users", "/roles") and verb != "POST" else query
         return (
             "/api/v1"
             + route.format(**{n: quote(str(v), safe="") for n, v in names.items()})
@@ -449,7 +449,7 @@ async def use_every_route(teams, chance, sessions) -> None:
             await teams.call("shop", method, case().grpc().get(method))
     for route in case().http():
         (verb, path), each = route.split(), case()
-        reply = await teams.ask("shop", verb, each.path_of(path), each.http()[route])
+        reply = await teams.ask("shop", verb, each.path_of(verb, path), each.http()[route])
         assert reply.status != 400, (route, reply.text)
     for route in case().consul():
         (verb, path), each = route.split(), case()
