@@ -139,6 +139,9 @@ async def a_hotfix_reaches_the_repository(day: Day, random: Random) -> None:
         await root.put(key, f"timeout: 90\npool: {pool}\n")
     await coordctl("config", "pull", str(folder), "--application", "booth")
     day.judge.require("pool: 4" in file.read_text(), "the pull left a stale file")
+    # A dry run shows how an edited folder differs from the cluster.
+    file.write_text(f"pool: {random.random()}\n")
+    await coordctl("config", "pull", str(folder), "--application", "booth", "--dry-run")
     await root.delete("/config/booth/", prefix=True)
 
 

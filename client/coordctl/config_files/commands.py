@@ -580,13 +580,17 @@ def _match_for_pull(
 
 
 def _spare_edits(
-    memory: Memory, folder: Folder, paths: Mapping[Place, PurePosixPath], changes: Iterable[Change]
+    memory: Memory,
+    folder: Folder,
+    paths: Mapping[Place, PurePosixPath],
+    changes: Iterable[Change],
+    dry_run: bool,
 ) -> list[Change]:
     """Returns the changes that a pull must leave out. Ends the command if another would destroy an edit's only copy.
 
     A refused push sends its user here for a change made in another way, and edits that don't conflict with it stay. At
     other times, a pull is asked for the cluster's state as such. A file that has an earlier version of its document is
-    stale, and not edited.
+    stale, and not edited. A dry run only warns, because people use it to see how their folder differs.
     """
     edited = [
         each
@@ -601,7 +605,11 @@ def _spare_edits(
     replaced = {each.path for each in edited if each not in spared}
     if replaced and (lost := replaced - committed_files(folder)):
         way = "commit it or move it away to keep them, or delete it to discard them"
-        _refuse(sorted(f"{path} has edits that are not pushed: {way}" for path in lost))
+        faults = sorted(f"{path} has edits that are not pushed: {way}" for path in lost)
+        if not dry_run:
+            _refuse(faults)
+        for fault in faults:
+            warn(f"a real run would be refused: {fault}")
     for each in spared:
         warn(
             f"{each.path} stays, as it has edits that are not pushed: to discard them, delete it and pull again"
@@ -644,7 +652,7 @@ def pull(
     """
     folder = read_folder(directory, exclude)
     with options().connect() as client:
-        changes = _plan_pull(client, folder, prune, applications, label)
+        changes = _plan_pull(client, folder, prune, applications, label, dry_run)
     for change in () if dry_run else changes:
         assert change.path is not None
         if change.after is None:
@@ -655,7 +663,12 @@ def pull(
 
 
 def _plan_pull(
-    client: Client, folder: Folder, prune: bool, applications: Collection[str], label: str
+    client: Client,
+    folder: Folder,
+    prune: bool,
+    applications: Collection[str],
+    label: str,
+    dry_run: bool,
 ) -> list[Change]:
     """Returns the changes of files that a pull makes, and warns of what it leaves out."""
     stored = _read_stored(client, folder, applications)
@@ -699,5 +712,5 @@ def _plan_pull(
             warn(
                 f"{output.key(key)} is left out: single values, files and rollouts are no documents"
             )
-    spared = [] if prune else _spare_edits(Memory(client, stored), folder, paths, changes)
+    spared = [] if prune else _spare_edits(Memory(client, stored), folder, paths, changes, dry_run)
     return [change for change in changes if change not in spared]

@@ -121,8 +121,9 @@ def test_pull_replaces_no_edit_that_exists_nowhere_else(client, tmp_path, git, h
     # The tests share a history, in which the edit must not appear.
     file, edit = folder / "shop-prod.yml", f"timeout: {way_out}\n"
     file.write_text(edit)
-    for options in ((), ("--dry-run",)):
-        assert "shop-prod.yml has edits" in run("pull", folder, *options, code=2).stderr
+    for options, code in (((), 2), (("--dry-run",), 0)):
+        done = run("pull", folder, *options, code=code)
+        assert "shop-prod.yml has edits" in done.stderr and (KEY in done.stdout) == (code == 0)
         assert file.read_text() == edit and len([*folder.iterdir()]) == 2
     if way_out == "commit":
         git("commit", "-qam", "second")
