@@ -26,10 +26,15 @@ def run(command, *arguments, input=None, code=0):
     return done.output
 
 
-def log_in_everywhere(provider, stop_provider, folder, monkeypatch):
+def log_in_everywhere(provider, stop_provider, folder):
     job = {"issuer": provider.issuer, "audience": "ci", "claims": {"sub": "1"}, "roles": ["root"]}
     section, jwt = {"jobs": {"deploy": job}}, provider.jwt(aud="ci")
-    with secured(folder, 3, **OPTIONAL) as cluster, cluster.connect(*cluster.of_root) as root:
+    with (
+        secured(folder, 3, **OPTIONAL) as cluster,
+        cluster.connect(*cluster.of_root) as root,
+        # This patch must end before that of `secured`, which has set the same variables.
+        pytest.MonkeyPatch.context() as monkeypatch,
+    ):
         monkeypatch.setenv("COORDINATOR_ENDPOINTS", ",".join(cluster.endpoints))
         root.enable_auth()
         assert root.set_sign_on(section).changed
@@ -90,11 +95,11 @@ def log_in_everywhere(provider, stop_provider, folder, monkeypatch):
         run(coordctl, "put", "/by-job", "2")
 
 
-async def test_a_job_logs_in(tmp_path, monkeypatch):
+async def test_a_job_logs_in(tmp_path):
     loop = asyncio.get_running_loop()
     async with Provider() as provider:
 
         def stop():
             asyncio.run_coroutine_threadsafe(provider.stop(), loop).result()
 
-        await asyncio.to_thread(log_in_everywhere, provider, stop, tmp_path, monkeypatch)
+        await asyncio.to_thread(log_in_everywhere, provider, stop, tmp_path)
