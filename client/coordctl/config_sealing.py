@@ -1,4 +1,4 @@
-"""The command `config keygen`, the options with which `config set` seals a value, and what protects both from files."""
+"""The command `config keygen`, the options that seal a value, and checks against uploading secrets in clear."""
 
 import os
 import secrets
@@ -35,21 +35,24 @@ TYPED_SIZE_BYTES_MAX = 1000
 SPRING_HEADING = (
     "# Opens sealed values in a Spring program. Keep this file as private as its key store.\n"
 )
-"""The first line of the properties for Spring, by which commands know that they are no document."""
+"""The first line of the file in which `config keygen` saves the key store's password. It identifies that file."""
 _ALIAS = "sealed"
 
 key_path = click.Path(path_type=Path)
 
 
 def has_store_password(content: bytes) -> bool:
-    """Returns whether a file is the NAME.properties of `config keygen`."""
+    """Returns whether a file is the one in which `config keygen` has saved the password of Spring's key store."""
     return SPRING_HEADING.strip().encode() in content
 
 
 def check_stays_sealed(
     place: Place, content: bytes, entries: review.Entries, overwrite: bool | None = None
 ) -> None:
-    """Raises InvalidArgument if a document unseals a value. `overwrite` is None if the command has no such option."""
+    """Raises InvalidArgument if storing `content` would replace a sealed value with clear text.
+
+    With `overwrite`, it only warns. Pass None for a command that has no option `--overwrite`.
+    """
     if names := unsealed_by(place, content, entries):
         what = f"{place.key}: the sealed value of {review.some(names)}"
         if not overwrite:

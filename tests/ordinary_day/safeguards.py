@@ -150,7 +150,7 @@ async def read_log(day: Day, process: Process, log: BinaryIO) -> None:
         message = entry["event"] + (f": {entry['what']}" if "what" in entry else "")
         triggers = triggers_of(message, MESSAGES)
         if LIBRARY == "0.8.0" and entry.get("reason") == "TLS failed: wrong version number":
-            # Behind a proxy, this library greets a restarted node in clear, to find out whether it lacks TLS.
+            # Behind a proxy, this library connects to a restarted node without TLS, to find out whether it needs TLS.
             triggers = (UNTRUSTED_CLIENT, RESTART)
         if triggers is not None or (entry["level"] != "info" and not message.startswith(REMARKS)):
             acts(day, message, triggers or (), f"{process.name}: {line.strip()}")

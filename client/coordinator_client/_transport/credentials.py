@@ -110,7 +110,7 @@ def beside_certificate(found: Credentials, path: str) -> Credentials:
     """Returns the credentials for a caller who has chosen the certificate at `path`, and has named no user.
 
     A stored login counts only if it was made with that certificate. A login of 0.8.0 does not record that, so it raises
-    InvalidArgument if the certificate has another name: that may be the intended user, or only open the port.
+    InvalidArgument if the certificate has another name: the caller may mean either of the two users.
     """
 
     def find_stored() -> Credentials | None:
@@ -123,7 +123,7 @@ def beside_certificate(found: Credentials, path: str) -> Credentials:
         return Credentials(find_stored=find_stored)
     with lazy.importing():
         from coordinator_common.certificates.x509 import parse_pem
-    # A pipe can be read only once.
+    # The certificate may come from a pipe, which must be left unread for the TLS connection.
     chain = (
         parse_pem(Path(path).read_bytes())
         if os.path.isfile(path) and os.access(path, os.R_OK)

@@ -37,7 +37,7 @@ def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
         try:
             refusal = _refusal(endpoint, tls)
         except ssl.SSLError:
-            # Greet in clear only after a failed handshake, because a node with TLS logs that as a client's mistake.
+            # Try HTTP/2 without TLS only if the handshake has failed, because a node with TLS warns of such attempts.
             refusal = "does not speak TLS: connect without it" if _speaks_plainly(endpoint) else ""
         return refusal and f"{endpoint} {refusal}"
     except OSError:

@@ -1,6 +1,7 @@
 """Decides which names of properties may be printed in place of values.
 
-A slip turns a secret into a name: `{password:secret}` in YAML, or the lines of a key in a `.properties` file.
+A mistake in a document can turn a secret into a name, such as `{password:secret}` in YAML,
+or the lines of a key in a `.properties` file.
 """
 
 import re
@@ -21,13 +22,13 @@ def shown_name(name: str, *values: str | None) -> str:
     `values` has the `repr` of the value in each version of the document, or None where the property is absent.
     """
     spend(10)
-    # The padding at the end of Base64 is read as a separator and a value.
+    # In a `.properties` file, a line of Base64 that ends with `==` is read as a name with the value `=`.
     has_value = any(each not in (None, "None", "''", "'='") for each in values)
     usual = has_value and len(name) <= _CHARACTERS_MAX and _USUAL.fullmatch(name)
     return name if usual and not any(each.search(name) for each in (_RANDOM, *SHAPES)) else MASK
 
 
 def count_masks(names: Sequence[str]) -> list[str]:
-    """Replaces the masks among results of `shown_name` with their number."""
+    """Returns the names that are not masked, followed by an entry such as "2 not shown" if some are."""
     masks = names.count(MASK)
     return [each for each in names if each != MASK] + [f"{masks} not shown"] * bool(masks)

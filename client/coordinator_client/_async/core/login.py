@@ -103,7 +103,10 @@ class Login:
         self._next_password = ""
 
     def prefer_certificate(self, path: str) -> None:
-        """Applies `beside_certificate`. Call it before the client's first request."""
+        """Drops a stored login that was made with another certificate. Call it before the client's first request.
+
+        Raises InvalidArgument if it is unclear whether the login or the certificate is meant.
+        """
         self._credentials = beside_certificate(self._credentials, path)
         self.token = self._credentials.token
 

@@ -444,7 +444,7 @@ def unsealed_by(place: Place, content: bytes, entries: Mapping[bytes, bytes]) ->
             for name in (each for each in old if is_sealed(old[each])):
                 if is_sealed(new.get(name)):
                     continue
-                # A list is compared as a whole, so that its elements may move.
+                # For a value in a list, compare the whole list, because the value may only have moved within it.
                 steps = takewhile(
                     lambda step: step.kind not in (Kind.INDEX, Kind.ITEM), steps_of(name)
                 )

@@ -179,7 +179,7 @@ def _explain(fault: jsonschema_rs.ValidationError) -> str:
     """Returns the text of an error, with masks for the names that may be secrets."""
     steps, message = list(map(str, fault.instance_path)), fault.message
     if steps and fault.instance in (None, "", "="):
-        # An error about a missing value must still name its property, so only the name's form counts.
+        # `shown_name` masks every name without a value. This error must name its property, so pass a dummy value.
         steps[-1] = shown_name(steps[-1], HIDDEN)
     if isinstance(fault.kind, _Kind.AdditionalProperties | _Kind.UnevaluatedProperties):
         names = [
